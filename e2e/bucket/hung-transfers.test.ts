@@ -13,7 +13,7 @@ import { StoreServer } from "../servers/server.ts";
 import { bucketDeps, newBucket, open } from "../servers/stores.ts";
 import { ALL_TESTS } from "../tools/all-tests.ts";
 
-// Every store x every transfer x where it hangs (docs/decisions/0028).
+// Every store x every transfer x where it hangs.
 
 jest.setTimeout(120_000);
 

@@ -16,7 +16,7 @@ import { METAMASTER, POD_ENVIRONMENT } from "./member-process.ts";
 import { CGROUP_NAMESPACES, ownCgroups, ProcessPod, type PodProcess } from "./process-pod.ts";
 import { TestCluster } from "./test-cluster.ts";
 
-// Only the master's processes get a signal (docs/decisions/0048).
+// Only the master's processes get a signal.
 
 const cluster = new TestCluster();
 const asRoot = process.getuid?.() === 0 ? test : test.skip;

@@ -11,8 +11,8 @@ import { misbehave, misbehaviors, type MisbehaviorName, type Target } from "../t
 import { put } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
 
-// All misbehaviors at once at `peer.address` (docs/decisions/0028). With METAMASTER_ALL_TESTS each
-// flood lasts longer, has a short detection time, and prints what it has cost.
+// All misbehaviors at once at `peer.address`. With METAMASTER_ALL_TESTS each flood lasts longer,
+// has a short detection time, and prints what it has cost.
 
 jest.setTimeout(120_000);
 

@@ -21,7 +21,7 @@ import { MasterContainer } from "./master-container.ts";
 import { MemberProcess } from "./member-process.ts";
 import { WatchdogContainer } from "./watchdog-container.ts";
 
-// Every socket x every misbehavior (docs/decisions/0028).
+// Every socket x every misbehavior.
 
 jest.setTimeout(120_000);
 

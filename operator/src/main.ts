@@ -12,7 +12,7 @@ import { StatusClient } from "./members/status-client.ts";
 import { serveHttp } from "./metrics/serve-http.ts";
 import { Operator } from "./operator.ts";
 
-// The entry point of the operator. operator/README.md lists the environment variables.
+// The entry point of the operator. ARCHITECTURE.md lists the environment variables.
 
 const env = process.env;
 /**

@@ -1,6 +1,6 @@
 # Process 1 of a container: runs "$@", forwards signals to it, reaps orphaned processes and returns
-# the exit code of "$@". Node only waits for processes that it started itself
-# (docs/decisions/0010-process-1.md). Works in every POSIX sh.
+# the exit code of "$@". Node only waits for processes that it started itself. Works in every POSIX
+# sh.
 child=
 early=
 interrupted=1

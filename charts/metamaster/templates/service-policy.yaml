@@ -1,5 +1,6 @@
 {{- if .Values.admissionPolicy.enabled }}
-{{- /* A manifest from before the adoption would silently end the protection of a Service's clients. A change by hand passes, for the way back (docs/decisions/0083). */}}
+{{- /* A manifest from before the adoption would silently end the protection of a Service's
+clients. A change by hand passes, so that a user can leave MetaMaster. */}}
 {{- $name := printf "%s-services.%s" (include "metamaster.fullname" .) .Release.Namespace }}
 {{- $advice := "update your manifest, or if you intend the change or have deleted the MetaMasterCluster, first make it with `kubectl edit service`" }}
 apiVersion: admissionregistration.k8s.io/v1

@@ -11,7 +11,7 @@ import { installOperator, MetaCluster, OPERATOR_NAMESPACE, operatorNode } from "
 import { whileServing, type ServiceClient } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// The operator's own steps cause no outage (docs/decisions/0035, 0057 and 0081).
+// The operator's own steps cause no outage: rollouts, switchovers and replaced primaries.
 
 /** The operator would have acted by then. */
 const WATCH_MS = 45_000;

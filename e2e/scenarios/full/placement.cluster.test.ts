@@ -9,7 +9,7 @@ import { installOperator, MetaCluster } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// Where members and primaries run, and when a pod may go (docs/decisions/0038). Volumes are local.
+// Where members and primaries run, and when a pod may go. Volumes are local.
 const DRAIN = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=180s"];
 const MEMBERS = "--pod-selector=metamaster.io/cluster=meta";
 let cluster: Cluster;

@@ -10,7 +10,7 @@ import { untilEndpoints } from "../primary-endpoints.ts";
 import { whileServing, type ServiceClient } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// The Service leads to the primary, and only there. No operator runs (docs/decisions/0037).
+// The Service leads to the primary, and only there. No operator runs.
 const TOKEN = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 const UNREADY = "/tmp/unready";
 const GOAL_MS = 1000;

@@ -2,8 +2,10 @@
  * Helm deletes or restores what its stored manifests list, whatever the live objects say. So the
  * objects that the members need are removed from the manifests of all revisions, and lose the
  * annotation by which Helm recognizes them. `helm uninstall` and `helm rollback` then pass them by.
- * `helm upgrade` refuses, before it changes anything, while the chart still renders one of them
- * (docs/decisions/0083).
+ * `helm upgrade` refuses, before it changes anything, while the chart still renders one of them.
+ *
+ * Deleting Helm's records instead would not work for a subchart, whose release has other objects
+ * too.
  */
 import type { KubernetesObject, V1Secret } from "@kubernetes/client-node";
 import { gunzipSync, gzipSync } from "node:zlib";

@@ -1,7 +1,6 @@
 /**
  * To an adopted master, a failover must look like a restart of the same pod. So wherever the pod
- * template asks Kubernetes for the pod's name, all members get the adopted pod's name instead
- * (docs/decisions/0083).
+ * template asks Kubernetes for the pod's name, all members get the adopted pod's name instead.
  */
 import type * as k8s from "@kubernetes/client-node";
 import { nameOf } from "../../../operator/src/base/object.ts";

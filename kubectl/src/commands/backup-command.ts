@@ -113,8 +113,8 @@ export async function planInJob(
 
 /**
  * Runs a Job that copies a backup into the cluster's bucket, so that the members can restore it
- * (docs/decisions/0067). Returns the key of the copy, or throws if the Job fails or its log lacks
- * the key.
+ * without access to the backup store. Returns the key of the copy, or throws if the Job fails or
+ * its log lacks the key.
  */
 export async function stageInJob(
   context: CommandContext,

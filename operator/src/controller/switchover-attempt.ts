@@ -10,8 +10,8 @@ import { pendingSwitchover } from "./switchover.ts";
 
 // Each switchover interrupts the service, so the operator doesn't repeat one that has failed,
 // whichever step asked for it. It remembers each attempt with its target and epoch. The attempt has
-// failed if a later epoch has another primary, and a switchover is still needed
-// (docs/decisions/0081).
+// failed if a later epoch has another primary, and a switchover is still needed. The attempts are
+// stored in the status, because a drain may evict the operator too.
 
 /** The switchovers that the operator has tried, at most one for each target. */
 export type Attempts = NonNullable<Status["switchoverAttempts"]>;

@@ -11,7 +11,7 @@ import { allContainers, masterContainerOf, userPodSpec } from "../objects/user-p
  * message with the field and the remedy for the first error, or undefined.
  *
  * It never compares the resource with others, because they may belong to other tenants. The bucket
- * decides who owns a prefix (docs/decisions/0039).
+ * decides who owns a prefix.
  */
 export function specError(cluster: MetaMasterCluster, hasCertificate: boolean): string | undefined {
   return (

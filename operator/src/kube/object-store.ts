@@ -34,8 +34,8 @@ export interface ObjectStoreDeps {
 /**
  * A local copy of all objects that the operator works with. It may lag behind the API server.
  *
- * Tenants create these objects, so their memory is limited (docs/decisions/0039). An object that
- * was dropped for this reason must not seem to be missing: `get` and `listOf` throw instead.
+ * Tenants create these objects, so their memory is limited. An object that was dropped for this
+ * reason must not seem to be missing: `get` and `listOf` throw instead.
  */
 export class ObjectStore {
   readonly #kubeConfig: KubeConfig;

@@ -2,7 +2,7 @@ import type { Status } from "../../../crds/src/index.ts";
 import { primaryOf, type Member } from "./member.ts";
 
 // With `barrier.waitFor: Standby`, the newest acknowledged writes may be only in two tails, on the
-// volumes of the primary and its successor (docs/decisions/0047).
+// volumes of the primary and its successor.
 
 /** The members that have tails, and those of them that the cluster is waiting for. */
 export type Tails = Pick<NonNullable<Status["successor"]>, "tails" | "waitsFor">;

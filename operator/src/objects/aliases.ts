@@ -1,7 +1,7 @@
 /**
  * An alias is a DNS name of a user's headless Service, such as `meta-0.peers`, that resolves to the
  * cluster IP of `<name>-primary`. That address stays the same in a failover, so clients need no new
- * lookup, and the members need no operator (docs/decisions/0083).
+ * lookup, and the members need no operator.
  */
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
 import { GROUP } from "../../../api/src/group.ts";

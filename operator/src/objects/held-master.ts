@@ -6,9 +6,8 @@ import { masterContainerOf } from "./user-pod.ts";
 
 // Rewrites the master's probes so that they ask the sidecar first. Two settings need that:
 // - With `gate: HoldProcess`, the master's container also runs on standbys. Its process is held
-//   there (it waits), and its probes must still succeed (docs/decisions/0020).
-// - With `durability: OnSync`, probes must not fail while the master waits for barriers
-//   (docs/decisions/0085).
+//   there (it waits), and its probes must still succeed.
+// - With `durability: OnSync`, probes must not fail while the master waits for barriers.
 
 const HANDLERS: ReadonlySet<string> = new Set(["exec", "httpGet", "tcpSocket"]);
 const types = ["startup", "liveness", "readiness"] as const;

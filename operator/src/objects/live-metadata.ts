@@ -11,7 +11,8 @@ import { labelsOf } from "./metadata.ts";
 import { sidecarSettings } from "./sidecar-config.ts";
 
 // "Live" metadata is the labels and annotations that the operator updates on running pods, without
-// replacing the pods (docs/decisions/0040).
+// replacing the pods. The StatefulSet's template gets them too, so that a new pod has the current
+// values even while the operator is down.
 
 type Kind = "labels" | "annotations";
 type Strings = Readonly<Record<string, string>>;

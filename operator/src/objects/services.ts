@@ -51,7 +51,7 @@ export function primaryService(
   const { labels, annotations, spec: own } = cluster.spec.primaryService;
   const service = roleService(cluster, "primary", served.master);
   // Ignore the pod's readiness, because the serving label already says that the master is ready.
-  // Kubernetes would also remove a working primary whose node is not Ready (docs/decisions/0037).
+  // Kubernetes would also remove a working primary whose node is not Ready.
   const spec: V1ServiceSpec = { ...service.spec, publishNotReadyAddresses: true, ...own };
   const ports = portsThroughProxy(spec.ports ?? [], cluster.spec, served);
   return {

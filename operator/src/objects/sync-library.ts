@@ -1,9 +1,9 @@
 import type { V1Container, V1EnvVar, V1Volume, V1VolumeMount } from "@kubernetes/client-node";
 import type { Spec } from "../../../crds/src/index.ts";
 
-// A preloaded library makes the master's fsync wait for the bucket (`durability: OnSync`,
-// docs/decisions/0018) and holds its process on a standby (`gate: HoldProcess`,
-// docs/decisions/0020). The sidecar copies the library to this volume before the master starts.
+// A preloaded library makes the master's fsync wait for the bucket (`durability: OnSync`) and holds
+// its process on a standby (`gate: HoldProcess`). The sidecar copies the library to this volume
+// before the master starts.
 
 const VOLUME = "metamaster-sync";
 const DIRECTORY = "/run/metamaster-sync";

@@ -4,8 +4,8 @@ import { imageContainer } from "./metamaster-container.ts";
 import { supervisorSecurity } from "./security-context.ts";
 import { WATCHDOG_DIRECTORY, WATCHDOG_SOCKET } from "./sidecar-config.ts";
 
-// The watchdog stops the master if the sidecar can't (docs/decisions/0013). It has its own
-// container, because Kubernetes kills all processes of a container that runs out of memory.
+// The watchdog stops the master if the sidecar can't. It has its own container, because Kubernetes
+// kills all processes of a container that runs out of memory.
 
 const VOLUME = "metamaster-watchdog";
 /**

@@ -9,7 +9,7 @@ function withBusyMaster(tails: StreamingCell["tails"]): PlantedBug {
   return inStreamingCell({ files: "OneDatabase", tails, writeEveryMs: 4 });
 }
 
-/** The successor gets new writes only after each `wal.maxDelay`, as in version 0.2. */
+/** The successor gets new writes only after each `wal.maxDelay`. */
 function neverStream(): PlantedBug {
   return {
     ...withBusyMaster("Usable"),

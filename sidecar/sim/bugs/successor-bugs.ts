@@ -14,7 +14,7 @@ import { overriding, patched } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 import { HeadStart } from "../../src/member/standby/head-start.ts";
 
-// The comments name the broken rules of the models (docs/decisions/0047).
+// The comments name the broken rules of the model checkers in models/.
 
 const slowBucket = (): Partial<Profile> => ({ network: { ...noFaults, delayMsMax: 40 } });
 const isNaming = (draft: Draft): boolean => draft.kind === "successor" && !!draft.successor;

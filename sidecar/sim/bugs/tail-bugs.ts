@@ -5,7 +5,7 @@ import { inScript } from "./in-script.ts";
 import { overriding } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 
-// The comments name the broken rules of the models (docs/decisions/0047).
+// The comments name the broken rules of the model checkers in models/.
 
 const nothingAfter = (last: number): TailContent => ({ last, pieces: [] });
 

@@ -55,8 +55,8 @@ export function bytesOf(file: ReplicatedFile): Uint8Array {
 }
 
 /**
- * Builds the files of all databases from the log, by the rules of docs/decisions/0004 and 0005. A
- * simple second implementation, independent of the product's code.
+ * Builds the files of all databases from the log. The entries of a group take effect together, with
+ * its last one. This is a simple second implementation, independent of the product's code.
  */
 export class ReferenceFileSet {
   readonly #objectOf: (key: string) => Uint8Array | undefined;

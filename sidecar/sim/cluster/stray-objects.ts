@@ -11,7 +11,7 @@ const OTHER_CLUSTER = "e1".repeat(16);
 
 /**
  * Puts an object with a name that MetaMaster uses where no member may stop for it. Returns what it
- * did. docs/decisions/0027 has the table.
+ * did. src/tools/cli/stray-objects.slow.test.ts lists which places stop a member.
  */
 export async function addStray(
   store: ObjectStore,

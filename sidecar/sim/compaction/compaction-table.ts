@@ -51,7 +51,10 @@ export function isAlone({ event }: CompactionCell): boolean {
   return event.endsWith("Alone");
 }
 
-/** The known exceptions (docs/decisions/0060). They may wait for the backlog, but for no more. */
+/**
+ * Says whether this case is an exception to the rule that writes don't wait for a compaction's
+ * tables. Its writes may wait for the backlog, but for no more.
+ */
 export function waitsForBacklog({ event, moment }: CompactionCell): boolean {
   // If the disk has lost WAL, the repair needs the file set's tables.
   if (event === "RebootAlone") return moment !== "Checkpointed";

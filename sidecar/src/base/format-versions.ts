@@ -2,7 +2,8 @@ import { MetaMasterError } from "./errors.ts";
 
 /**
  * The newest version of each format that outlives a process or travels between members. A change of
- * a format needs a new number here, and new samples (docs/decisions/0071).
+ * a format needs a new number here, and new samples. Each format has its own number, so that a
+ * change of a local file doesn't make new backups unreadable for the previous release.
  */
 export const FORMAT_VERSIONS = {
   cluster: 2,

@@ -6,6 +6,9 @@ const RESERVED: ReadonlySet<string> = new Set([".metamaster", "lost+found", ".sn
 
 /**
  * Options that turn off minimatch's extra syntax. By default, `!logs` would exclude all but `logs`.
+ *
+ * The globs decide which files are replicated, so their meaning must never change by accident.
+ * Before a major upgrade of minimatch, compare both versions on many random paths and globs.
  */
 const OPTIONS = { dot: true, nonegate: true, nocomment: true, noext: true };
 const ALTERNATIVES_MAX = 100;

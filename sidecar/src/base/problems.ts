@@ -19,8 +19,8 @@ export interface ProblemsDeps {
 }
 
 /**
- * The registry of everything that is wrong with one member at the moment (docs/decisions/0054). The
- * status lists all problems, and their changes are logged.
+ * The registry of everything that is wrong with one member at the moment. The status lists all
+ * problems, and their changes are logged.
  *
  * A registry holds at most one problem for each source. A component that shares its source with
  * another, or that stops before the member does, creates a child registry with `childUntil`.

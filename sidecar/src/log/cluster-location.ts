@@ -3,7 +3,7 @@ import type { ClusterIdentity } from "./log-types.ts";
 
 /**
  * Where the configuration expects an encrypted cluster. Everything in the bucket can be copied, so
- * only the configuration can say which cluster is the right one (docs/decisions/0022).
+ * only the configuration can say which cluster is the right one.
  */
 export interface ClusterLocation {
   /** The setting `bucket.url`. A new cluster records it. */

@@ -495,7 +495,7 @@ export class Collector {
    *
    * Entries come last, because a million small entries must not delay the deletion of tables. Their
    * keys are computed and not listed, because a listing crosses all delete markers of a versioned
-   * bucket (docs/decisions/0082).
+   * bucket.
    */
   async #prepareDeletions(
     trims: readonly PendingTrim[],

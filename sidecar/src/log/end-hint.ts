@@ -8,7 +8,7 @@ import { isUnusableObject } from "./strays.ts";
 // An empty slot may be the end of the log, or a gap with entries after it. A listing can't always
 // tell, because a store may list new entries late. Nor can reading the next slots, because a gap
 // can have any length. So the primary stores a recent slot in the object `end-hint`. The hint only
-// says where to look for entries, and is never evidence itself (docs/decisions/0052).
+// says where to look for entries, and is never evidence itself.
 
 /** The primary keeps the hint less than this many slots before the end of the log. */
 export const HINT_SLOTS = 16;

@@ -39,7 +39,7 @@ export interface ClusterIdentity {
   readonly ended?: ClusterEnd | undefined;
 }
 
-/** When and where a cluster was ended (docs/decisions/0089). */
+/** When and where a cluster was ended. */
 export interface ClusterEnd {
   /** The time, in ISO 8601. */
   readonly at: string;
@@ -49,7 +49,7 @@ export interface ClusterEnd {
   readonly slot: number;
 }
 
-/** The place of a recovered cluster in a prefix of backups (docs/decisions/0066). */
+/** The place of a recovered cluster in a prefix of backups. */
 export interface Continuation {
   /** The uid of the prefix. */
   readonly backups: string;

@@ -36,8 +36,7 @@ export interface MemberRecordsDeps {
 
 /**
  * Stores this member's status in the bucket as `members/<name>.status`, and reads those of the
- * others. Only `metamaster status` and `ui` use them, and no decision depends on them
- * (docs/decisions/0059).
+ * others. Only `metamaster status` and `ui` use them, and no decision depends on them.
  */
 export class MemberRecords {
   readonly #deps: MemberRecordsDeps;

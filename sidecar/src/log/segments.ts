@@ -19,7 +19,9 @@ import type { Appended, ClusterIdentity, LogReader } from "./log-types.ts";
 import { isUnusableObject } from "./strays.ts";
 
 // A request costs far more than a small entry. So a segment has copies of consecutive entries in
-// one object. It only saves requests: no rule and no restore needs it (docs/decisions/0062).
+// one object. It only saves requests: no rule and no restore needs it. The entries themselves stay,
+// because a member that wakes up from a pause could mistake an emptied slot for the end of the log,
+// and claim it.
 
 /** A segment has this many entries, and begins at a multiple of it. */
 export const SEGMENT_SLOTS = 256;

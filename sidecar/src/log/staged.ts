@@ -1,9 +1,9 @@
 import type { ListedObject } from "../bucket/bucket.ts";
 import { TABLE_PREFIX } from "./format/entry.ts";
 
-// Before an undo to a backup, a command copies ("stages") that backup into the cluster's bucket
-// (docs/decisions/0067). The copy belongs to no epoch, because the primary may change while it is
-// made.
+// Before an undo to a backup, a command copies ("stages") that backup into the cluster's bucket.
+// The copy belongs to no epoch, because the primary may change while it is made. The next primary
+// would take objects of an earlier epoch for abandoned uploads, and delete them.
 
 /** The prefix of the staged copies, with one folder for each backup. */
 export const STAGED_PREFIX = `${TABLE_PREFIX}staged/`;

@@ -35,8 +35,8 @@ export function isMisplaced(error: unknown): boolean {
 export type Inspected = "ours" | "gone" | MetaMasterError;
 
 /**
- * Keeps track of strays: objects below the prefix that are not part of this cluster's history
- * (docs/decisions/0027). Each is reported once, and is not read again while it stays the same.
+ * Keeps track of strays: objects below the prefix that are not part of this cluster's history. Each
+ * is reported once, and is not read again while it stays the same.
  */
 export class Strays {
   readonly #onStray: (key: string, why: string) => void;

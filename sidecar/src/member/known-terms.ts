@@ -7,7 +7,7 @@ import type { UndoRequests } from "./undo/undo-requests.ts";
 
 /**
  * A term in which the master failed with the new pod template of a rollout. The release in the log
- * records this, so that the fact outlives the member's pod (docs/decisions/0035).
+ * records this, so that the fact outlives the member's pod.
  */
 export interface FailedRollout extends Pick<FailedMember, "member" | "cause" | "reason"> {
   readonly epoch: number;

@@ -9,8 +9,8 @@ import { isCollectingLines, judgeCanary } from "./verdict.ts";
 
 // A new pod template is "proven" once a canary has served with it as primary for long enough. Until
 // then, the StatefulSet records the last good template in an annotation, and at least one pod keeps
-// that template, so that a rollback is possible (docs/decisions/0035). A "rendering" is a pod
-// template together with the part of the spec that it was built from.
+// that template, so that a rollback is possible. A "rendering" is a pod template together with the
+// part of the spec that it was built from.
 
 export interface RolloutFacts {
   readonly cluster: MetaMasterCluster;

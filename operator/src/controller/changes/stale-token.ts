@@ -7,7 +7,7 @@ import { nothing, type Action } from "../action.ts";
  * ServiceAccount was deleted and created again. Returns `nothing` if there is no such standby, or
  * while any member's pod is being deleted. The API server rejects such tokens for up to an hour, so
  * no standby could take over. The primary has lost its Lease too, and hands over to the first new
- * pod (docs/decisions/0036).
+ * pod.
  */
 export function replaceStaleToken(
   members: readonly Member[],

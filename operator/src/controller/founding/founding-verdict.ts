@@ -11,7 +11,8 @@ import { startsFromOwnBackups } from "../../objects/stores/store-access.ts";
 import { sentences } from "../conditions/member-text.ts";
 import type { CheckResult } from "./backup-check.ts";
 
-// Decides whether the members may initialize a cluster in an empty prefix (docs/decisions/0065).
+// Decides whether the members may initialize a cluster in an empty prefix. A lost bucket looks like
+// a new one, and a master that starts empty may tell its data nodes to delete every block.
 
 /** URLs and errors are shortened, so that the command at the end of a message isn't cut off. */
 const URL_CHARS_MAX = 120;

@@ -1,7 +1,7 @@
 /**
  * A resource with `bootstrap.type: Adopt` may be created while the StatefulSet of the same name
  * still serves. No member starts then. Instead the operator tries everything that the members will
- * need, so that a mistake shows before the old master is stopped (docs/decisions/0083).
+ * need, so that a mistake shows before the old master is stopped.
  */
 import type { V1ContainerStatus, V1Job, V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import { GROUP } from "../../../../api/src/group.ts";

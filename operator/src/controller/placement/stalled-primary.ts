@@ -27,7 +27,7 @@ import { bestTarget } from "../switchover.ts";
 // A primary can keep its Lease and still take no writes, because the Lease only shows that it
 // reaches the API server. No standby takes over then. The operator replaces such a "stalled"
 // primary, but only if a healthy standby, the "witness", shows that the failure is the primary's
-// alone (docs/decisions/0057).
+// alone.
 
 /**
  * The shortest wait before the operator replaces a primary on its own. After an outage of the whole

@@ -19,7 +19,7 @@ import { isTcp, masterContainerOf, userPodSpec } from "../user-pod.ts";
 import { isolationContainer, withMasterProbe, withoutNetworkProbes } from "./drill-network.ts";
 import type { Stores } from "./store-access.ts";
 
-// The pods of backups and drills (docs/decisions/0046).
+// The pods of backups and drills.
 
 /** The name of the drill's container that runs the user's check. */
 export const CHECK_CONTAINER = `${SIDECAR_CONTAINER}-check`;

@@ -25,9 +25,8 @@ export interface GuardConfig extends Pick<ConnectionLimitConfig, "total" | "perA
 
 /**
  * Limits what the clients of an HTTP or HTTPS server can cost: connections, memory, and time of the
- * thread (docs/decisions/0028). `serve` gets the requests, one at a time from each connection. It
- * takes over the server's existing `connection` listeners, and returns an object that can close all
- * connections.
+ * thread. `serve` gets the requests, one at a time from each connection. It takes over the server's
+ * existing `connection` listeners, and returns an object that can close all connections.
  */
 export function guardConnections(
   server: Server,

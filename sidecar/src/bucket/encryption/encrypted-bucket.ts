@@ -32,9 +32,12 @@ export interface EncryptedBucketDeps {
 }
 
 /**
- * Encrypts the content of all objects, and verifies it when they are read (docs/decisions/0022). An
- * object that is not encrypted, or was altered, reads as zeros, so that the callers treat it like
- * any damaged object. Names, times and sizes stay visible.
+ * Encrypts the content of all objects, and verifies it when they are read. An object that is not
+ * encrypted, or was altered, reads as zeros, so that the callers treat it like any damaged object.
+ * Names, times and sizes stay visible.
+ *
+ * An existing cluster can't turn encryption on or off. Its members would have to accept unencrypted
+ * objects, which anyone with access to the bucket could forge.
  */
 export class EncryptedBucket implements Bucket {
   readonly url: string;

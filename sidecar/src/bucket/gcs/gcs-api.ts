@@ -15,6 +15,10 @@ const errorBytesMax = 64 << 10;
 /**
  * The calls of the GCS JSON API that MetaMaster needs (cloud.google.com/storage/docs/json_api/v1).
  * Makes one attempt per call. Keys include the prefix.
+ *
+ * Google's SDK (`@google-cloud/storage` 8.4) can't send these requests for us. Its calls can't be
+ * aborted, so each hung call holds a socket. It also repeats an upload whose answer was lost, and
+ * then reports a conflict with the object that it has just created.
  */
 export class GcsApi implements ObjectApi {
   readonly #bucket: string;

@@ -43,7 +43,7 @@ export interface Namespace {
   readonly uid: string;
 }
 
-/** The settings of a primary that the other members must know (docs/decisions/0027). */
+/** The settings of a primary that the other members must know. */
 export interface PrimarySettings {
   /** The setting `election.type`. */
   readonly election: string;
@@ -53,7 +53,7 @@ export interface PrimarySettings {
    * Where standbys connect to become the successor. Undefined if this primary names no successor.
    */
   readonly peer?: PeerEndpoint | undefined;
-  /** The namespace of the Lease that has elected the primary (docs/decisions/0050). */
+  /** The namespace of the Lease that has elected the primary. */
   readonly namespace?: Namespace | undefined;
   /**
    * The `renewTime` of the primary's last renewal of that Lease, in ms since 1970. It is set only
@@ -62,7 +62,7 @@ export interface PrimarySettings {
   readonly leaseRenewedWallMs?: number | undefined;
 }
 
-/** The standby that may release this epoch once the primary is silent (docs/decisions/0047). */
+/** The standby that may release this epoch once the primary is silent. */
 export interface Successor {
   readonly member: string;
   /**

@@ -32,8 +32,8 @@ function historyInvalidError(slot: number, reason: string): MetaMasterError {
 }
 
 /**
- * The file set, computed in memory from the log entry by entry (docs/decisions/0004). It touches
- * neither the disk nor the bucket.
+ * The file set, computed in memory from the log entry by entry. It touches neither the disk nor the
+ * bucket.
  *
  * A change may span several entries, a group, which takes effect as a whole with its last entry.
  * Until then the group is open. Every operation is checked against the current state, and an
@@ -476,7 +476,7 @@ function fullAccessOf<T extends Access>(access: T): Pick<T, "permissions" | "own
 
 /**
  * Collects the entries of a group, which take effect together with its last one (see
- * `EntryHeader.more` and docs/decisions/0005).
+ * `EntryHeader.more`).
  */
 export class GroupAssembler {
   #pending: ReadEntry[] = [];

@@ -46,9 +46,8 @@ interface LastWriter {
  * except those named `wallMs`.
  *
  * The cluster belongs to the namespace that the log's last entry records. Members in any other
- * namespace are a copy, and claim only if a person requests a move (docs/decisions/0050). Neither a
- * release nor silence is enough, because the original may be restarting, or unable to reach its
- * bucket.
+ * namespace are a copy, and claim only if a person requests a move. Neither a release nor silence
+ * is enough, because the original may be restarting, or unable to reach its bucket.
  *
  * After that request, they wait until the primary has stopped or is silent. Members wait in the
  * same way for a primary that elects through the log, that never held our Lease, or that held it

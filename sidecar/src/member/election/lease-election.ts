@@ -32,11 +32,11 @@ export interface LeaseElectionDeps {
 }
 
 /**
- * Election through a Kubernetes Lease (docs/decisions/0011). The Lease only says which member
- * should try. After winning it, the member must still find the end of the log and claim.
+ * Election through a Kubernetes Lease. The Lease only says which member should try. After winning
+ * it, the member must still find the end of the log and claim.
  *
  * A primary that can't reach the bucket keeps its Lease, and its barriers fail. A primary that
- * can't reach the API server stays alive through its log entries (docs/decisions/0036).
+ * can't reach the API server stays alive through its log entries.
  */
 export class LeaseElection implements Election {
   readonly changed = new Notify();

@@ -35,8 +35,8 @@ export interface LogElectionDeps {
 
 /**
  * Election through the log alone. Each entry renews the primary's lease, and a standby may claim
- * once the log has been quiet for a whole lease. It needs only the bucket's create-if-absent
- * (docs/decisions/0006).
+ * once the log has been quiet for a whole lease. It needs only the bucket's create-if-absent. A
+ * primary that can't reach the bucket can't know whether it was replaced, so it stops its master.
  */
 export class LogElection implements Election {
   readonly #config: LogElectionConfig;

@@ -34,7 +34,7 @@ function shipperOf(input: Parameters<Replication["makeShipper"]>[0]): ModelShipp
   return new ModelShipper(a.disk, input.fileSet.files.size, input, a.clock);
 }
 
-/** The steps of a member's way from Syncing to Primary (docs/decisions/0027). */
+/** The steps of a member's way from Syncing to Primary. */
 const steps: Readonly<Record<string, (fail: Fail) => Partial<Replication>>> = {
   "comparing the disk": (fail) => ({
     reconcile: async () => {

@@ -29,9 +29,9 @@ interface Failure {
 }
 
 /**
- * Keeps a member from failing in a tight loop (docs/decisions/0027). The first failure of a kind
- * leads to a resync, in which the member compares its disk with the log and repairs it. Each
- * further one leads to a longer pause, or to a halt.
+ * Keeps a member from failing in a tight loop. The first failure of a kind leads to a resync, in
+ * which the member compares its disk with the log and repairs it. Each further one leads to a
+ * longer pause, or to a halt.
  *
  * Failures are forgotten once the member has been standby or primary for a while. A growing log
  * would be no sign of health, because a looping member writes claims.

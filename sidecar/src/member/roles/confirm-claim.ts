@@ -97,7 +97,7 @@ async function whyVoid(
 /**
  * Appends up to three heartbeats, until enough of the lease is left to start the master or the
  * member is told to stop. It also resolves if three were not enough. On a slow bucket, the claim
- * and its checks can use up the lease (docs/decisions/0053).
+ * and its checks can use up the lease.
  *
  * It does no harm if the lease has lapsed in between. No master runs yet, and another member could
  * only have taken the next slot with a claim. Claims are never deleted, so the heartbeat would

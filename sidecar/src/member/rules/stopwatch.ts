@@ -6,7 +6,7 @@
  * another, so a health check can stay in its queue for many seconds although the master works. So
  * each watcher of the master counts only the time in which no barrier was waiting. A hung master
  * that still syncs a periodic heartbeat is detected all the same, because the time between two
- * syncs counts. See docs/decisions/0085-time-that-we-took.md.
+ * syncs counts.
  */
 import type { Clock } from "../../base/clock.ts";
 

@@ -3,7 +3,7 @@ import type { MemberConfig } from "../member-config.ts";
 /**
  * Lets the old primary go first after an outage that this standby has shared (rule 31 in
  * docs/protocol.md). The primary's disk may have writes that the log lacks, and its silence during
- * the outage doesn't show that it has failed (docs/decisions/0077).
+ * the outage doesn't show that it has failed.
  *
  * A "gap" is a time in which the standby could not have claimed: the bucket didn't answer or
  * refused PUT requests, the Lease was unreachable, or the machine was frozen. All times are

@@ -32,7 +32,9 @@ type RoleAwareDeps = Pick<MemberDeps, "master" | "clock" | "random" | "election"
 
 /**
  * Runs and watches the master of a hot standby (`gate: RoleAware`), which is a read-only secondary.
- * The master's requests to /v1/role show whether it has loaded its state (docs/decisions/0058).
+ * The master's requests to /v1/role show whether it has loaded its state. Only a recent request
+ * counts, because in a pod the sidecar can't see that a standby's master has restarted and is
+ * loading again.
  */
 export class RoleAwareRunner {
   readonly #config: MemberConfig;

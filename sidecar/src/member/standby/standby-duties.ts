@@ -36,8 +36,8 @@ interface DutiesDeps {
 }
 
 /**
- * What a standby does for the fast failover and for the tails (docs/decisions/0047): it offers
- * itself as the successor, and it releases an epoch whose primary can't. `standbyStep` says when.
+ * What a standby does for the fast failover and for the tails: it offers itself as the successor,
+ * and it releases an epoch whose primary can't. `standbyStep` says when.
  */
 export class StandbyDuties {
   readonly #context: DutiesDeps;

@@ -1,6 +1,5 @@
 /**
- * Frees a cluster that waits for the tail of a member that can't follow the log
- * (docs/decisions/0088).
+ * Frees a cluster that waits for the tail of a member that can't follow the log.
  *
  * While the log's last entry lists tails, no member may claim until the owner of one has uploaded
  * it (rule 30 in docs/protocol.md). An owner normally does that as a standby that has applied the

@@ -4,8 +4,8 @@ import type { Term } from "../term/term.ts";
 
 /**
  * Returns a function that says whether the handover that begins now may wait another
- * `stop.shipTimeout` for tables to be transferred (docs/decisions/0080). Its argument `to` is the
- * target, or empty for a stop.
+ * `stop.shipTimeout` for tables to be transferred. Its argument `to` is the target, or empty for a
+ * stop.
  *
  * Waiting costs nothing while the master serves. But the handover may be meant to end an outage,
  * and its request doesn't say so. Therefore any sign of an outage ends the wait.

@@ -17,8 +17,8 @@ const lap = (): void => {};
 
 /**
  * Runs a prepared undo on the primary, and settles `pending.result`. It works like a switchover
- * that appends the undo's entries just before the release (docs/decisions/0044). The return value
- * says what became of the term, not whether the undo succeeded:
+ * that appends the undo's entries just before the release. The return value says what became of the
+ * term, not whether the undo succeeded:
  *
  * - `Refused`: the master was not touched, and the term continues.
  * - `Released`: the master is stopped, and the epoch is released.

@@ -31,7 +31,8 @@ export interface NewFile {
 
 /**
  * Decides which files in the data directory MetaMaster may remove or replace, and moves foreign
- * files to quarantine instead (docs/decisions/0049-we-remove-only-our-own.md).
+ * files to quarantine instead. A name proves nothing, because a WAL that a person has rescued is
+ * named like one of ours.
  *
  * A file is MetaMaster's own if the saved state or the journal `.metamaster/own-files` lists it. A
  * path is durable in the journal before the file is created, and before a state without it is

@@ -32,7 +32,7 @@ import { FileSetLayout } from "../disk/files/file-set-layout.ts";
 import { FullDisk } from "./full-disk.ts";
 
 // The rule: a member reaches the end of the log if that fits on its disk. Otherwise it keeps its
-// files and downloads nothing (docs/decisions/0080).
+// files and downloads nothing.
 
 /** The table of these rows has about 70 kB, which doesn't fit into `SPARE_BYTES`. */
 const ROWS = 10_000;

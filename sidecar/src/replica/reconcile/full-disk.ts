@@ -9,8 +9,10 @@ const END = { kind: "end" } as const;
 
 /**
  * Works out whether the files at the end of the log fit on a full disk once the files that they
- * replace are deleted (docs/decisions/0080). It deletes files but writes none, so it needs no free
- * space.
+ * replace are deleted. It deletes files but writes none, so it needs no free space.
+ *
+ * A standby can need more space than the primary, because it downloads a compaction's new tables
+ * before a checkpoint lets it delete the old ones.
  */
 export class FullDisk {
   readonly #deps: RestoreDeps;

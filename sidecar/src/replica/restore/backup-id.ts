@@ -1,10 +1,7 @@
 import { SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
 import type { ClusterIdentity, Continuation } from "../../log/log-types.ts";
 
-/**
- * Identifies a backup. The slot alone is not enough, because slots begin again in each timeline
- * (docs/decisions/0066).
- */
+/** Identifies a backup. A slot alone is not enough, because slots begin again in each timeline. */
 export interface BackupPosition {
   readonly timeline: number;
   readonly slot: number;

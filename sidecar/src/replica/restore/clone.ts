@@ -78,8 +78,9 @@ const RECORD_BYTES_MAX = 65_536;
 
 /**
  * Restores another cluster's state into this member's empty directory, as the first state of a new
- * cluster (docs/decisions/0014). Starts no restore unless `bootstrap.from` specifies this member
- * and the cluster has no data yet.
+ * cluster. Starts no restore unless `bootstrap.from` specifies this member and the cluster has no
+ * data yet. Only one member restores, because two could get different states of a source that still
+ * changes.
  *
  * The files are restored to `.metamaster/clone` and moved into place when they are complete. An
  * interrupted clone continues at the next start, before anything else uses the directory.

@@ -33,8 +33,7 @@ export interface ShipConfig {
   readonly transfer: { readonly parallel: number };
   /**
    * The most bytes of new tables that writes may have to wait for. A larger backlog is uploaded
-   * before a checkpoint needs it, and standbys download it before the checkpoint takes effect
-   * (docs/decisions/0060).
+   * before a checkpoint needs it, and standbys download it before the checkpoint takes effect.
    */
   readonly backlogBytesMax: number;
   /** The most bytes in an entry's body before compression, up to ENTRY_BODY_BYTES_MAX. */

@@ -1,8 +1,8 @@
 /**
- * Streaming sends new writes to the successor as they appear, also when no barrier waits for them
- * (docs/decisions/0090-streaming-to-the-successor.md). It needs no path of its own: the shipper
- * only runs its rounds more often. That is cheap as long as a round's data goes to the tails, which
- * collect it for one PUT request. This file decides when it is not cheap.
+ * Streaming sends new writes to the successor as they appear, also when no barrier waits for them.
+ * It needs no path of its own: the shipper only runs its rounds more often. That is cheap as long
+ * as a round's data goes to the tails, which collect it for one PUT request. This file decides when
+ * it is not cheap.
  */
 import type { AppendedWrites } from "./append/append-queue.ts";
 

@@ -91,8 +91,11 @@ const PARALLEL_HEADS = 8;
 /**
  * Notices that the bucket has lost or damaged objects that a restore needs, for example in a
  * failover to an asynchronous replica. The primary has all of them on its disk: it stores the
- * tables again, and a new snapshot after the lost log entries. Until then no barrier succeeds.
- * docs/decisions/0016-lost-objects.md explains why.
+ * tables again, and a new snapshot after the lost log entries. Until then no barrier succeeds,
+ * because a write after a hole in the log could not be restored.
+ *
+ * The hole itself is never filled. The primary doesn't have the exact bytes of the lost entries,
+ * and with other bytes two members could read different contents from one slot.
  */
 export class BucketRepair {
   readonly #config: BucketRepairConfig;

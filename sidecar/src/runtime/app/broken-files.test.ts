@@ -26,7 +26,7 @@ import { EncryptionKeys } from "../../bucket/encryption/encryption-keys.ts";
 import { FileCredentials } from "../../bucket/credentials/file-credentials.ts";
 import { inClusterAccess } from "../kube/kube-access.ts";
 
-// Every file that a member reads again x every way to break it (docs/decisions/0028).
+// Every file that a member reads again x every way to break it.
 
 interface Opened {
   readonly value: () => Promise<unknown>;

@@ -36,7 +36,7 @@ import type { BucketWiring, Wiring } from "./wiring.ts";
 // (docs/history.md).
 //
 // An empty prefix may also be a mistyped one, or a share that is not mounted. So a cluster is
-// initialized only on request (docs/decisions/0033).
+// initialized only on request.
 
 type Config = LoadedConfig["config"];
 

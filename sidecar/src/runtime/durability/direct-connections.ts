@@ -50,7 +50,7 @@ interface Connection {
 
 /**
  * Finds clients that bypass the proxy of `durability: OnReply` and connect to the master's own
- * port, where no reply is held (docs/decisions/0059).
+ * port, where no reply is held.
  *
  * It polls the kernel's table of sockets, which also lists recently closed connections. A
  * connection counts as direct unless it comes from the proxy, the sidecar or the master itself, or

@@ -1,5 +1,7 @@
 /**
- * Decides what the status says about the durability of acknowledged writes (docs/decisions/0032).
+ * Decides what the status says about the durability of acknowledged writes. Writes count as
+ * protected only after the sidecar has seen the protection work, because a setting can look right
+ * and still not fit the master.
  *
  * The mechanism in use (barrier calls, held syncs or held replies) gives a first verdict. Files
  * that can't be replicated and the inspection of the master can overrule it. If the sidecar could

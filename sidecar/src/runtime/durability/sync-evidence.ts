@@ -72,8 +72,7 @@ interface Suspect {
 }
 
 /**
- * Collects proof that the master syncs what it writes, and that its syncs reach the sidecar
- * (docs/decisions/0032).
+ * Collects proof that the master syncs what it writes, and that its syncs reach the sidecar.
  *
  * Ticks divide time into periods of about a second. A "lapse" is a change of a replicated file
  * without a sync of that file in the same period or an adjacent one. So each period is judged one

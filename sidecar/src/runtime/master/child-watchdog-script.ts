@@ -19,8 +19,8 @@ export function deadlineRecord(deadline: number | "forever" | "end"): string {
 
 /**
  * The shell script that kills the master's process group if the sidecar dies, or doesn't extend the
- * deadline in time (docs/decisions/0007). It runs in any POSIX sh on Linux whose sleep(1) takes
- * fractions (coreutils, busybox).
+ * deadline in time. It runs in any POSIX sh on Linux whose sleep(1) takes fractions (coreutils,
+ * busybox).
  *
  * - $1 is the process group, and descriptor 3 is a file with a `deadlineRecord`.
  * - A line on stdin wakes the script. That is needed only if the deadline has become earlier.

@@ -46,8 +46,9 @@ export interface TlsNetworkDeps {
 }
 
 /**
- * Connects members over TLS, in the member's thread (docs/decisions/0028). Each process has a new
- * self-signed certificate, which callers recognize by its fingerprint in the bucket.
+ * Connects members over TLS, in the member's thread, because passing messages between threads would
+ * slow down every durable write. Each process has a new self-signed certificate, which callers
+ * recognize by its fingerprint in the bucket.
  *
  * Any program can connect, so an incoming connection passes three stages. It is "silent" until it
  * has sent a valid knock (knock.ts). Then it gets a TLS handshake, and is "untrusted" until the

@@ -72,7 +72,7 @@ export class ClusterPods {
   /**
    * Changes a pod's labels and annotations. It writes through the subresource `status`, because
    * admission webhooks for pods don't see that request, and the permission for it can't be used to
-   * change an image (docs/decisions/0037).
+   * change an image.
    */
   async patch(name: string, metadata: MetadataPatch, signal: AbortSignal): Promise<void> {
     await this.#client.patch(

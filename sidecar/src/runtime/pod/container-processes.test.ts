@@ -3,7 +3,7 @@ import { containerProcesses, rootProcesses } from "./container-processes.ts";
 import type { ProcessInfo } from "./process-table.ts";
 import { processInfo as info, processTable } from "./testing/fixed-process-table.ts";
 
-// The table of decision 0048. e2e/cli/bystanders.test.ts runs a sample with real processes.
+// Which processes get a signal. e2e/cli/bystanders.test.ts runs a sample with real processes.
 
 const FIRST = 20;
 const CHILD = 21;

@@ -1,5 +1,5 @@
 /**
- * Decides which processes of a pod are the master's, and so may get a signal (docs/decisions/0048).
+ * Decides which processes of a pod are the master's, and so may get a signal.
  *
  * The containers share one PID namespace, so only the cgroup shows which container a process is in.
  * A process is identified by its PID together with its start time, because the kernel reuses PIDs.

@@ -40,8 +40,9 @@ const skipErrors: ErrorPolicy = (work) => {
 
 /**
  * Keeps every process from opening the databases. It puts an empty directory where RocksDB expects
- * its `LOCK` file, so that `DB::Open` fails (docs/decisions/0013). This lockout needs no running
- * process, so it survives the sidecar.
+ * its `LOCK` file, so that `DB::Open` fails. This lockout needs no running process, so it survives
+ * the sidecar. The sidecar's startup probe is not enough, because the kubelet restarts the master's
+ * container without running that probe again.
  *
  * An existing `LOCK` file is not deleted but displaced, that is, moved to `.metamaster/locks` on
  * the same file system. Its inode still identifies the processes that hold it or may lock it next.

@@ -3,7 +3,7 @@ import { Notify } from "../../base/concurrency/notify.ts";
 /**
  * A flag that says whether the master may start. With `gate: HoldStart`, the sidecar's startup
  * probe waits for it at `/v1/gate` (docs/reference/pod.md). With `HoldProcess`, the master's
- * process waits for it (docs/decisions/0020).
+ * process waits for it.
  */
 export class Gate {
   readonly #changes = new Notify();

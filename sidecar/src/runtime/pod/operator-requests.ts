@@ -122,7 +122,7 @@ export interface TrialPutsDeps extends Pick<TaskDeps, "clock" | "logger"> {
  * `signal` aborts, and then rejects with its reason.
  *
  * The operator asks while the primary's PUT requests fail, because reads can't show that this
- * member would do better (docs/decisions/0057).
+ * member would do better.
  */
 export async function answerTrialPuts(deps: TrialPutsDeps, signal: AbortSignal): Promise<void> {
   const { watch, clock, logger, served } = deps;

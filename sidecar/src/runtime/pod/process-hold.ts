@@ -7,8 +7,11 @@ import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 
 /**
  * Implements `gate: HoldProcess`. The master's container runs on every member, but its process
- * waits until the gate opens, either in the `hold` program or in the preloaded library
- * (docs/decisions/0020). This class tracks which processes wait, and which were released.
+ * waits until the gate opens, either in the `hold` program or in the preloaded library. This class
+ * tracks which processes wait, and which were released.
+ *
+ * Both ways are needed. `hold` must know the command, and the operator doesn't know an image's
+ * entry point. A statically linked program doesn't load the library.
  */
 export class ProcessHold {
   readonly #gate: Gate;

@@ -77,8 +77,7 @@ interface Run {
  * Measures how long the primary's master takes until it serves clients, and watches its ports.
  *
  * While the pod is a canary, this class also makes the member step down if the master exits, or
- * neither serves nor makes progress. So a failed canary hands over even without the operator
- * (docs/decisions/0035).
+ * neither serves nor makes progress. So a failed canary hands over even without the operator.
  */
 export class ServingCheck {
   readonly #deps: ServingCheckDeps;

@@ -5,7 +5,7 @@ import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { parseDescriptorInfo } from "./descriptors.ts";
 import { mounts } from "./mounts.ts";
 
-/** A process of this PID namespace that holds RocksDB's `LOCK` (docs/decisions/0008). */
+/** A process of this PID namespace that holds RocksDB's `LOCK`. */
 export interface LockHolder {
   readonly path: string;
   readonly pid: number;

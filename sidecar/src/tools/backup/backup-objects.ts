@@ -2,7 +2,7 @@
  * Backups are incremental: a run (one execution of `backup create`) reuses the objects of the
  * newest backup. A damaged object would thus spoil every later backup, so reused objects are
  * verified once a week. The digest of each object assigns it a moment in the week. A run reads the
- * objects whose moment has passed since the last run, which are called due (docs/decisions/0045).
+ * objects whose moment has passed since the last run, which are called due.
  */
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import type { Logger } from "../../base/logger.ts";

@@ -2,8 +2,7 @@
  * Deletes expired backups and unused objects without a lock, in two steps. `survey` lists the
  * objects and the newest backup, and then makes sure that no other backup run is in progress.
  * `sweep` deletes only objects from that listing. A run that begins in between is safe, because it
- * uses only the objects of the newest backup and those uploaded since, and both stay
- * (docs/decisions/0045).
+ * uses only the objects of the newest backup and those uploaded since, and both stay.
  */
 import type { Clock } from "../../base/clock.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";

@@ -15,8 +15,11 @@ import { listAll } from "../../replica/restore/backup-store.ts";
 // `MARKER.alive`.
 //
 // Others may delete the marker of a run that makes no progress, and that run then stores no backup.
-// So clocks only decide which run waits, and never what is safe (docs/decisions/0045). We use the
-// store's clock, because a machine's clock may be wrong.
+// So clocks only decide which run waits, and never what is safe. We use the store's clock, because
+// a machine's clock may be wrong.
+//
+// A lock would outlive a killed run. And a full store could never be freed, because it would have
+// no room for the lock.
 
 const RUN_PREFIX = "runs/";
 const RUN_KEY = /^runs\/([a-z]+)-[0-9a-f]{32}(?=(\.alive)?$)/;

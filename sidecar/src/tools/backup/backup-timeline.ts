@@ -30,7 +30,10 @@ export async function recordRefusal(
   }
 }
 
-/** Decides whether a cluster may add backups to a prefix (docs/decisions/0066). */
+/**
+ * Decides whether a cluster may add backups to a prefix. If two clusters share a prefix, the first
+ * to store a backup wins, because `latest` would otherwise alternate between them.
+ */
 export class BackupTimeline {
   /**
    * The cluster's timeline in this prefix: 1 for the first cluster, and higher after a recovery.

@@ -37,9 +37,8 @@ interface StageInput {
 
 /**
  * Copies a backup into the cluster's bucket, except the objects that are already there, so that a
- * member can restore it without access to the backup store (docs/decisions/0067). It changes
- * nothing that the log refers to. If possible, a marker in the backup store keeps the backup from
- * expiring meanwhile.
+ * member can restore it without access to the backup store. It changes nothing that the log refers
+ * to. If possible, a marker in the backup store keeps the backup from expiring meanwhile.
  *
  * Returns the key of the copied snapshot, for `readStaged`. Throws `BackupDamaged`.
  */

@@ -12,8 +12,8 @@ import { CountingFileSystem } from "../../replica/testing/counting-file-system.t
 import { deadline, World, type Member } from "../../replica/testing/replica-world.ts";
 import { BackupWorld } from "./testing/backup-world.ts";
 
-// The rule: files that don't change cost nothing (docs/decisions/0078). Each cell counts the bytes
-// that both members read and write, on their disks and in the buckets.
+// The rule: files that don't change cost nothing. Each cell counts the bytes that both members read
+// and write, on their disks and in the buckets.
 
 const TABLE_BYTES = 300_000;
 const TABLES = 20;

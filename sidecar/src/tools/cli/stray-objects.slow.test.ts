@@ -16,7 +16,7 @@ import { deadline } from "../../replica/testing/replica-world.ts";
 import { StoredCluster, type OpenedMember } from "./testing/stored-cluster.ts";
 import { testProblems } from "../../base/testing/test-problems.ts";
 
-// The table of docs/decisions/0027: where an object is, what it is, and who meets it.
+// A table of stray objects: where an object is, what it is, and who meets it.
 
 let cluster: StoredCluster;
 beforeAll(async () => {

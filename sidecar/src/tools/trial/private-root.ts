@@ -25,7 +25,10 @@ interface Overlay {
  * writes in memory. A socket can't be reached through an overlay, so no client in here reaches the
  * real master. A directory that can't have an overlay stays empty.
  *
- * Use it only in new mount, network and PID namespaces (docs/decisions/0034).
+ * Use it only in new mount, network and PID namespaces.
+ *
+ * Replacing paths in the master's command would not be enough, because its configuration files may
+ * name the real data directory too.
  */
 export class PrivateRoot {
   /** The files and directories that could not be mirrored, and so are missing or empty. */

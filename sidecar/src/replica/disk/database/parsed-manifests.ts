@@ -51,8 +51,9 @@ interface OpenManifest {
 /**
  * Caches the parsed MANIFESTs of this disk, because a MANIFEST can grow to 1 GiB, and is needed at
  * times when no master runs. A cached result is used only if the file still begins with the bytes
- * that it came from. So code that changes a file need not invalidate the cache. See
- * docs/decisions/0061.
+ * that it came from. So code that changes a file need not invalidate the cache. The bytes are
+ * compared by checksum, because a flipped bit changes neither the file's size nor its modification
+ * time.
  */
 export class ParsedManifests {
   readonly #fs: FileSystem;

@@ -33,8 +33,7 @@ const FORMATS: readonly DumpFormat[] = [
 
 /**
  * Recognizes crash dumps, which are not replicated. A dump needs both the name and the header of a
- * known format, so that a data file named `core.1` is not mistaken for one. See
- * docs/decisions/0087.
+ * known format, so that a data file named `core.1` is not mistaken for one.
  */
 export class CrashDumps {
   readonly #fs: Pick<FileSystem, "open">;

@@ -82,7 +82,8 @@ interface Walk extends Required<ListOptions> {
 
 /**
  * Decides what each file in the data directory is: a database's, an extra file, or not replicated.
- * See docs/decisions/0030-everything-is-replicated.md.
+ * Everything is replicated unless a rule excludes it, because users who list their files overlook
+ * some. In doubt a file is an extra file, which costs more but is always correct.
  */
 export class DataDirectory {
   readonly #deps: FindDatabaseDeps;

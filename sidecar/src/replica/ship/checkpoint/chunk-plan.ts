@@ -4,7 +4,10 @@
  * The file is divided into chunks (1 MiB by default), and each chunk into 64 blocks with a digest
  * each. The log holds a chunk as an object in the bucket, as patches inside entries, or both. A
  * small change becomes a patch, and a large one a new object. With `OnSync`, the library in the
- * master keeps a list of its writes, which tells where to look. See docs/decisions/0031.
+ * master keeps a list of its writes, which tells where to look.
+ *
+ * The digests are SHA-256. A CRC would miss changes in a file whose pages end with their own CRC,
+ * because the CRC of such a whole page is always the same.
  */
 import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
 import type { FileHandle, FileStat } from "../../../base/file-system.ts";

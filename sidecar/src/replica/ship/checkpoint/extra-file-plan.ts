@@ -42,7 +42,8 @@ import type { Uploader } from "./uploader.ts";
 const PATCHED_CHUNKS = { usual: 4, max: 8 };
 /**
  * The same kind of budget for small files. A file up to `free` doesn't count, because the reference
- * to an object is almost as long. See docs/decisions/0079.
+ * to an object is almost as long. Larger files beyond the budget become objects, because each
+ * snapshot and each member's memory holds the whole file set.
  */
 const SMALL_CHUNKS = { usual: 1 / 4, max: 8, free: 1 / 1024 };
 /** So many small files take the place of one chunk among the parallel uploads. */

@@ -17,9 +17,9 @@ export interface StoredFile {
 
 /**
  * Chooses the bucket keys for the objects that one epoch uploads. A listing of the bucket is not
- * encrypted, so a key must not depend on the content in a way that others can compute
- * (docs/decisions/0022). Keys therefore contain an HMAC with a random secret. The secret is never
- * stored, because readers take the keys from entries and snapshots.
+ * encrypted, so a key must not depend on the content in a way that others can compute. Keys
+ * therefore contain an HMAC with a random secret. The secret is never stored, because readers take
+ * the keys from entries and snapshots.
  */
 export class TableKeys {
   readonly #epoch: number;

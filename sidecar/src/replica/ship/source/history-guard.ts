@@ -46,8 +46,7 @@ export interface HistoryGuardDeps extends DatabaseInstanceDeps {
  * delete acknowledged rows from the bucket too.
  *
  * Every cut (see cut.ts) is checked here before any of it is shipped or acknowledged. A loss throws
- * `DamageFound`, unless the master itself has removed the database and created another one. See
- * docs/decisions/0026.
+ * `DamageFound`, unless the master itself has removed the database and created another one.
  */
 export class HistoryGuard {
   readonly #database: GuardedDatabase;

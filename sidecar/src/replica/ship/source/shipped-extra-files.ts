@@ -30,7 +30,7 @@ const LISTED_SWEEP = { everyMs: 10_000, chunks: 1 };
  */
 const COMPARED_SYNCS = 2;
 
-/** A file for which a barrier promises less than usual. See docs/decisions/0030 and 0031. */
+/** A file for which a barrier promises less than usual. */
 export interface UnprotectedFile {
   /** Relative to the data directory. */
   readonly path: string;

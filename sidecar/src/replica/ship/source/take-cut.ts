@@ -52,7 +52,9 @@ interface Attempt {
  * result did not change in between. Most files are quiet, and are measured once before and once
  * after the few "busy" files, which have changed during recent cuts. The busy files are measured in
  * turn, until all but one were the same twice in a row. All results then held at the moment when
- * that one was measured. See docs/decisions/0030-everything-is-replicated.md.
+ * that one was measured.
+ *
+ * Pausing the master with SIGSTOP would be simpler, but the signal interrupts its system calls.
  */
 export class CutTaker {
   readonly #deps: CutDeps;

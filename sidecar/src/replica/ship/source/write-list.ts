@@ -5,7 +5,8 @@
  *
  * The library doesn't see every write, for example none through a memory mapping. So each record
  * has the file's modification time before and after the write. If these times don't form an
- * unbroken chain, the list is "refuted", and never trusted again. See docs/decisions/0064.
+ * unbroken chain, the list is "refuted", and never trusted again. A new list would not help,
+ * because the master would still make unseen writes, and a listed write could hide one of them.
  */
 import { dirname } from "node:path";
 import type { Clock } from "../../../base/clock.ts";

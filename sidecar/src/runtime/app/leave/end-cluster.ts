@@ -1,5 +1,5 @@
 /**
- * Ends a cluster in its bucket, in two steps (docs/decisions/0089).
+ * Ends a cluster in its bucket, in two steps.
  *
  * 1. The field `ended` is added to `cluster.json`. Members read that object before and after each
  *    claim, so from now on no new primary starts its master.
