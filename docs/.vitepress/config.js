@@ -6,47 +6,42 @@ const docs = join(import.meta.dirname, "..");
 const { GITHUB_REPOSITORY: project = "metamaster/metamaster", SITE_BASE: base = "/" } = process.env;
 const github = `https://github.com/${project}`;
 
-/** Not on the site: what is open, for the people who work on it. */
-const EXCLUDED = ["plan.md"];
-
 /** The reading order. `*` stands for the folder's other pages, by name. */
 const SECTIONS = {
-  "Get started": [
+  Start: [
     "README",
-    "concepts",
+    "how-it-works",
     "guides/install",
     "guides/quick-start",
     "guides/without-kubernetes",
-    "guides/first-errors",
   ],
-  Guides: [
-    "guides/bring-your-own-master",
-    "guides/from-a-statefulset",
-    "guides/from-a-raft-group",
-    "guides/choose-a-durability",
-    "guides/barrier",
-    "guides/unmodified-master",
-    "guides/existing-data",
-    "guides/data-nodes",
-    "guides/reads-on-standbys",
+  "Set up": [
+    "guides/bucket",
+    "guides/your-master",
+    "guides/durability",
+    "guides/adopt",
     "guides/hot-standby",
-    "guides/*",
+    "guides/changes",
   ],
-  Operate: ["operations/production", "operations/failover", "operations/*"],
-  Runbooks: ["runbooks/README", "runbooks/*"],
-  Understand: [
-    "guarantees",
-    "limits",
-    "performance",
-    "comparison",
-    "protocol",
-    "history",
-    "private-apis",
+  Operate: [
+    "operations/production",
+    "operations/failover",
+    "operations/changes",
+    "operations/backups",
+    "operations/monitoring",
+    "runbooks/README",
   ],
-  Decisions: ["decisions/README", "decisions/*"],
-  Reference: ["reference/README", "reference/*", "compatibility"],
+  "Rely on it": ["guarantees", "performance"],
+  Reference: ["reference/api", "reference/config", "reference/cli", "reference/*"],
+  "For contributors": ["protocol", "reference/formats"],
 };
-const COLLAPSED = new Set(["Runbooks", "Reference", "Decisions"]);
+const COLLAPSED = new Set(["Reference", "For contributors"]);
+
+/** The pages in the repository's root that end a section, by title. They are shown on GitHub. */
+const ROOT_PAGES = {
+  "Rely on it": { Security: "SECURITY.md" },
+  "For contributors": { Architecture: "ARCHITECTURE.md", Contributing: "CONTRIBUTING.md" },
+};
 
 /** @param {string} page */
 function titleOf(page) {
@@ -67,10 +62,16 @@ function makeSidebar() {
   return Object.entries(SECTIONS).map(([text, patterns]) => ({
     text,
     ...(COLLAPSED.has(text) ? { collapsed: true } : {}),
-    items: patterns.flatMap(pagesOf).map((page) => ({
-      text: page.endsWith("/README") ? "Overview" : titleOf(page),
-      link: `/${page.replace(/README$/, "")}`,
-    })),
+    items: [
+      ...patterns.flatMap(pagesOf).map((page) => ({
+        text: titleOf(page),
+        link: `/${page.replace(/README$/, "")}`,
+      })),
+      ...Object.entries(ROOT_PAGES[text] ?? {}).map(([title, file]) => ({
+        text: title,
+        link: `${github}/blob/main/${file}`,
+      })),
+    ],
   }));
 }
 
@@ -97,7 +98,7 @@ function followLinks(markdown) {
       if (!existsSync(join(docs, "..", file))) {
         throw new Error(`docs/${page} links to ${link}, which doesn't exist: correct the link`);
       }
-      if (!file.startsWith("docs/") || EXCLUDED.includes(posix.relative("docs", file))) {
+      if (!file.startsWith("docs/")) {
         const fragment = anchor ? `#${anchor}` : "";
         token.attrSet("href", `${github}/blob/main/${file}${fragment}`);
       }
@@ -153,7 +154,6 @@ export default defineConfig({
   base,
   cleanUrls: true,
   head: [["link", { rel: "icon", href: `${base}logo.svg` }]],
-  srcExclude: EXCLUDED,
   rewrites: (page) => page.replace(/README\.md$/, "index.md"),
   outDir: "../dist/site",
   cacheDir: "../.cache/site",

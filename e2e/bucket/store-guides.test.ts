@@ -18,9 +18,12 @@ import { newBucket, open } from "../servers/stores.ts";
 
 const run = promisify(execFile);
 
-function blockOf(guide: string, word: string): string {
-  const found = fencesOf(`docs/guides/${guide}.md`).find(({ text }) => text.includes(word));
-  if (found === undefined) throw new Error(`${guide}.md has no block with ${word}`);
+const GUIDE = "docs/guides/bucket.md";
+
+/** Returns the guide's first code block that contains all of `words`. */
+function blockOf(...words: string[]): string {
+  const found = fencesOf(GUIDE).find(({ text }) => words.every((word) => text.includes(word)));
+  if (found === undefined) throw new Error(`${GUIDE} has no block with ${words.join(" and ")}`);
   return found.text;
 }
 
@@ -31,7 +34,7 @@ async function runProbe(script: string, cwd: string, endpoint: string): Promise<
 }
 
 describeStore("minio", "the guide to S3, with versioning and Object Lock,", () => {
-  const policy = JSON.parse(blockOf("s3", "Statement")) as { Statement: object[] };
+  const policy = JSON.parse(blockOf("Statement")) as { Statement: object[] };
   let server: StoreServer;
   let proxy: FaultProxy;
 
@@ -49,7 +52,7 @@ describeStore("minio", "the guide to S3, with versioning and Object Lock,", () =
     });
     const Bucket = "my-bucket";
     await client.send(new CreateBucketCommand({ Bucket, ObjectLockEnabledForBucket: true }));
-    const LifecycleConfiguration = JSON.parse(blockOf("s3", "Rules")) as { Rules: [] };
+    const LifecycleConfiguration = JSON.parse(blockOf("Rules")) as { Rules: [] };
     await client.send(
       new PutBucketLifecycleConfigurationCommand({ Bucket, LifecycleConfiguration }),
     );
@@ -79,7 +82,7 @@ describeStore("minio", "the guide to S3, with versioning and Object Lock,", () =
   }
 
   const probe = (): Promise<void> =>
-    runProbe(blockOf("s3", "probe"), server.folder, proxy.endpoint);
+    runProbe(blockOf("metamaster probe", "s3://"), server.folder, proxy.endpoint);
 
   test("passes the probe and takes large objects, but only below its prefix", async () => {
     await assumeRole();
@@ -108,16 +111,16 @@ describeStore("minio", "the guide to S3, with versioning and Object Lock,", () =
   });
 });
 
-for (const [name, guide] of [
-  ["fake-gcs-server", "google-cloud-storage"],
-  ["azurite", "azure"],
+for (const [name, store, scheme] of [
+  ["fake-gcs-server", "Google Cloud Storage", "gs://"],
+  ["azurite", "Azure", "az://"],
 ] as const) {
-  describeStore(name, `the guide ${guide}`, () => {
+  describeStore(name, `the guide to ${store}`, () => {
     test("passes the probe, with the emulator's URL and credentials", async () => {
       const server = await StoreServer.start(name);
       try {
         const { url } = await newBucket(server);
-        const script = blockOf(guide, "probe")
+        const script = blockOf("metamaster probe", scheme)
           .replace(/\w+:\/\/[\w./-]+/, url)
           .replace(/^export .*/, "");
         await expect(runProbe(script, server.folder, server.endpoint)).resolves.toBeUndefined();

@@ -25,6 +25,6 @@ test.each(files)("%s is a valid configuration or MetaMasterCluster", (file) => {
 });
 
 test("the table of services links to every file", () => {
-  const table = read("../../docs/guides/masters-tried.md");
+  const table = read("../../docs/guides/your-master.md");
   expect(files.filter((file) => !table.includes(`examples/masters/${file}`))).toEqual([]);
 });
