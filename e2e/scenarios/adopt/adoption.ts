@@ -20,32 +20,33 @@ import { writeKubeTools } from "../quick-start-scripts.ts";
 import { setUpTestBed, type TestBed } from "../test-bed.ts";
 import { kvrocks, type PlainServer } from "./plain-servers.ts";
 
+const GUIDE = "docs/guides/adopt.md";
 const COMMAND_MS_MAX = 300_000;
 /** The client writes five rows per second, and needs this many in a row to count as served. */
 const ROWS_IN_A_ROW = 20;
 
-/** Returns the first code block of a guide that contains `words`. */
-export function blockOf(guide: string, words: string): string {
-  const blocks = fencesOf(`docs/guides/${guide}.md`).map(({ text }) => text);
-  const found = blocks.find((text) => text.includes(words));
-  if (found === undefined) throw new Error(`The guide ${guide} has no block with "${words}"`);
-  return found;
+/** Returns the guide's code block that contains `words`. Throws unless there is exactly one. */
+export function blockOf(words: string): string {
+  const [found, ...others] = fencesOf(GUIDE).filter(({ text }) => text.includes(words));
+  if (found === undefined) throw new Error(`${GUIDE} has no block with "${words}"`);
+  if (others.length > 0) throw new Error(`${GUIDE} has several blocks with "${words}"`);
+  return found.text;
 }
 
-const tutorialBlock = (words: string): string => blockOf("from-a-statefulset", words).trim();
+const tutorialBlock = (words: string): string => blockOf(words).trim();
 
-/** The commands of the tutorial, in its order. */
+/** The guide's commands for Kvrocks, in its order. */
 export const tutorial = {
   install: tutorialBlock("helm install"),
   secret: tutorialBlock("create secret"),
   start: tutorialBlock("rollout status"),
-  adopt: tutorialBlock("metamaster adopt"),
+  adopt: tutorialBlock("adopt statefulset/kvrocks"),
   apply: tutorialBlock("apply -f kvrocks-cluster.yaml"),
-  cutover: tutorialBlock("kubectl metamaster cutover"),
+  cutover: tutorialBlock("cutover kvrocks"),
   withoutSubchart: tutorialBlock("enabled=false"),
   uninstall: tutorialBlock("helm uninstall"),
   manifests: tutorialBlock("metamaster manifests"),
-  leave: tutorialBlock("kubectl metamaster leave"),
+  leave: tutorialBlock("leave kvrocks"),
 };
 
 interface Output {

@@ -1,7 +1,7 @@
 /**
- * What the guide "From a Raft group" needs in a test. Curvine takes too long to build, so Kvrocks
- * stands in for it, in a chart with the same names and the same shape: three masters with two
- * claims each, a headless Service, one file of settings, and a worker.
+ * What the section "A Raft group" of docs/guides/adopt.md needs in a test. Curvine takes too long
+ * to build, so Kvrocks stands in for it, in a chart with the same names and the same shape: three
+ * masters with two claims each, a headless Service, one file of settings, and a worker.
  */
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -23,20 +23,18 @@ export const SETTINGS = "/conf/curvine-cluster.toml";
 /** A file with the number of masters that still answered just before the leader exited. */
 export const PEERS_AT_STOP = `${DATA}/journal/peers-at-stop`;
 
-const block = (words: string): string => blockOf("from-a-raft-group", words);
-
-/** The code blocks of the guide, in its order. */
+/** The guide's code blocks for Curvine, in its order. */
 export const guide = {
-  timeouts: block("rpc_timeout_ms"),
-  findLeader: block("cv report"),
-  leader: block("active_master:"),
-  adopt: block("metamaster adopt"),
-  edit: block("journal_addrs"),
-  apply: block("kubectl apply"),
-  cutover: block("metamaster cutover"),
-  scaleUp: block("--replicas=5"),
-  scaleDown: block("--replicas=2"),
-  leave: block("metamaster leave"),
+  timeouts: blockOf("rpc_timeout_ms"),
+  findLeader: blockOf("cv report"),
+  leader: blockOf("active_master:"),
+  adopt: blockOf("adopt statefulset/curvine-master"),
+  edit: blockOf("journal_addrs"),
+  apply: blockOf("apply -f curvine-master-cluster.yaml"),
+  cutover: blockOf("cutover curvine-master"),
+  scaleUp: blockOf("--replicas=5"),
+  scaleDown: blockOf("--replicas=2"),
+  leave: blockOf("leave curvine-master"),
 };
 
 /** Kvrocks, in an image whose `cv` reports the leader. */
