@@ -103,7 +103,8 @@ prometheusRule:
   enabled: false
   # Labels that your Prometheus selects PrometheusRules by.
   labels: {}
-  # The URL at which you publish docs/runbooks, without a trailing slash. Used for the runbook_url of the alerts.
+  # The URL at which you publish docs/runbooks, without a trailing slash. It must show that folder's README.md.
+  # Each alert's runbook_url is this URL with the alert's name in lower case as the anchor.
   runbookBaseUrl: ""
   # Names of alerts to leave out.
   disabled: []

@@ -62,8 +62,9 @@ interface ReasonRow {
   readonly action: string;
 }
 
-/** Returns a Markdown sentence that links to the runbook of an alert. */
-const runbook = (alert: string): string => `Follow [${alert}](../runbooks/${alert}.md).`;
+/** Returns a Markdown sentence that links to the section about an alert in Troubleshooting. */
+const runbook = (alert: string): string =>
+  `Follow [${alert}](../runbooks/README.md#${alert.toLowerCase()}).`;
 
 /** All reasons, the worst first. STATUS is the phase of the first reason that any condition has. */
 const reasons = {

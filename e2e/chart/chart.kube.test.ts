@@ -161,6 +161,14 @@ describe("the chart names invalid values:", () => {
   });
 });
 
+test.each([
+  ["https://example.com/runbooks", 'runbook_url: "https://example.com/runbooks#metamasterhalted"'],
+  ["", 'runbook: "docs/runbooks/README.md#metamasterhalted"'],
+])("with the base URL %j, an alert links to its own section", async (runbookBaseUrl, link) => {
+  const text = await helm.template({ prometheusRule: { enabled: true, runbookBaseUrl } });
+  expect(text).toContain(link);
+});
+
 describe("the installed operator", () => {
   test("meets the restricted pod security standard", async () => {
     await server.kubectl([

@@ -29,9 +29,9 @@ spec:
             summary: {{ .summary | quote }}
             description: {{ .description | quote }}
             {{- if $base }}
-            runbook_url: {{ printf "%s/%s.md" $base .alert | quote }}
+            runbook_url: {{ printf "%s#%s" $base (lower .alert) | quote }}
             {{- else }}
-            runbook: {{ printf "docs/runbooks/%s.md" .alert }}
+            runbook: {{ printf "docs/runbooks/README.md#%s" (lower .alert) | quote }}
             {{- end }}
         {{- end }}
         {{- end }}
