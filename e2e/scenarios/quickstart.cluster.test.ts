@@ -101,7 +101,9 @@ scenario("the commands of the quick start create three members, then five", asyn
 
 /** The arguments of the command with which the guide to the undo allows one. */
 function allowUndo(): string[] {
-  const fence = fencesOf("docs/operations/undo.md").find(({ text }) => text.includes("patch mmc"));
+  const fence = fencesOf("docs/operations/backups.md").find(({ text }) =>
+    text.includes("patch mmc"),
+  );
   return fence!.text.trim().replaceAll("'", "").split(" ").slice(1);
 }
 
