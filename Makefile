@@ -109,7 +109,7 @@ bench: test-tools ### measure the figures of docs/performance.md
 
 bench-charts: deps ### draw the charts of the documentation (ARGS=bench/results/FILE for new samples)
 	@node bench/src/chart/main.ts $(ARGS)
-	@oxfmt bench/*-samples.json docs/guides/choose-a-durability.md
+	@oxfmt bench/*-samples.json docs/performance.md
 
 soak: test-tools ### look for needless failovers under load (over four hours, root; bench/README.md)
 	@node dist/bench/src/soak/main.js $(ARGS)

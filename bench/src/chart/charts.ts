@@ -3,7 +3,7 @@ import { durabilityChart } from "./durability-chart.ts";
 import { etcdChart } from "./etcd-chart.ts";
 
 /** The page whose table `durabilityTable` fills. */
-export const DURABILITY_GUIDE = "docs/guides/choose-a-durability.md";
+export const PERFORMANCE_PAGE = "docs/performance.md";
 export const DURABILITY_SAMPLES = "bench/durability-samples.json";
 
 /** The charts in the documentation. A run has the samples of one if it has a row named `firstRow`. */
@@ -22,5 +22,5 @@ export const CHARTS = [
   },
 ];
 
-/** Matches the rows below the header of the guide's table of results. */
+/** Matches the rows below the header of the page's table of durability choices. */
 export const DURABILITY_ROWS = /(?<=^\| Replication .*\n\| -.*\n)(\|.*\n)*/m;

@@ -1,4 +1,4 @@
-/** The chart and the table of docs/guides/choose-a-durability.md. */
+/** The chart and the table of docs/performance.md. */
 import { CHOICES, OWN_REPLICAS, type Figures } from "../durability-choices.ts";
 import { median } from "../rows.ts";
 import { barChart, rate, samplesOf, type SavedRun } from "./bar-chart.ts";
@@ -28,7 +28,7 @@ export function durabilityChart(run: SavedRun): string {
   return barChart(panels, "Three machines with Kvrocks, and a store 20 ms away.", run);
 }
 
-/** Returns the cells of the guide's table, by row, without its header. */
+/** Returns the cells of the table, by row, without its header. */
 export function durabilityTable(run: SavedRun): string[][] {
   return SUBJECTS.map(({ row, name, isOurs }) => {
     const medianOf = (figure: keyof Figures): number => median(samplesOf(run, row, figure));
