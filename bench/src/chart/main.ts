@@ -5,7 +5,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
 import type { SavedRun } from "./bar-chart.ts";
-import { CHARTS, PERFORMANCE_PAGE, DURABILITY_ROWS, DURABILITY_SAMPLES } from "./charts.ts";
+import { CHARTS, DURABILITY_ROWS, DURABILITY_SAMPLES, PERFORMANCE_PAGE } from "./charts.ts";
 import { durabilityTable } from "./durability-chart.ts";
 
 function readRun(file: string): SavedRun {
@@ -21,5 +21,5 @@ for (const { image, samples, firstRow, draw } of CHARTS) {
 }
 
 const rows = durabilityTable(readRun(DURABILITY_SAMPLES)).map((row) => `| ${row.join(" | ")} |\n`);
-const guide = readFileSync(PERFORMANCE_PAGE, "utf8");
-writeFileSync(PERFORMANCE_PAGE, guide.replace(DURABILITY_ROWS, rows.join("")));
+const page = readFileSync(PERFORMANCE_PAGE, "utf8");
+writeFileSync(PERFORMANCE_PAGE, page.replace(DURABILITY_ROWS, rows.join("")));
