@@ -1,5 +1,4 @@
 import { execFile } from "node:child_process";
-import { existsSync } from "node:fs";
 import { promisify } from "node:util";
 
 export const ARM64_COMPILER = "aarch64-linux-gnu-gcc";
