@@ -1,4 +1,4 @@
-# Kvrocks without MetaMaster. docs/guides/from-a-statefulset.md begins here.
+# Kvrocks without MetaMaster. docs/guides/adopt.md begins here.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
 # A master that also runs on standbys. It watches GET /v1/role of METAMASTER_URL and, on a standby,
-# opens the database only as a RocksDB secondary instance. See docs/guides/reads-on-standbys.md.
+# opens the database only as a RocksDB secondary instance. See docs/guides/hot-standby.md.
 apiVersion: metamaster.io/v1alpha1
 kind: MetaMasterCluster
 metadata:

@@ -1,6 +1,6 @@
 # S3 without a Secret. The pods use the ServiceAccount `meta`, which has the name of the resource. On
 # EKS, its IAM role must trust system:serviceaccount:<namespace>:meta and have the permissions of
-# docs/guides/s3.md.
+# docs/guides/bucket.md#amazon-s3.
 apiVersion: metamaster.io/v1alpha1
 kind: MetaMasterCluster
 metadata:

@@ -16,9 +16,9 @@ const SHIPPED = [
   "docs",
   "examples",
 ];
-/** The site's tools, the plan, and what runs only in a clone. */
+/** The site's tools, and what runs only in a clone. */
 const LEFT_OUT =
-  /(^|\/)(\.|node_modules$)|^docs\/(plan\.md|public|package.*\.json)$|^examples\/demo$|\.test\.ts$/;
+  /(^|\/)(\.|node_modules$)|^docs\/(public|package.*\.json)$|^examples\/demo$|\.test\.ts$/;
 /** Code comes first, because brackets in it are no link. */
 const CODE_OR_LINK = /```[^]*?```|`[^`]*`|\[((?:`[^`]*`|[^\]`])*)\]\(([^)\s]+)\)/g;
 

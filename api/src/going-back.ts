@@ -4,7 +4,7 @@
  * with two URLs and a command.
  */
 export const GOING_BACK_WARNING =
-  "On an older state or a copy, the master may miss data that lives elsewhere, delete it as unknown, or overwrite it. If it has data nodes, first cut it off from them and its clients (docs/guides/data-nodes.md).";
+  "On an older state or a copy, the master may miss data that lives elsewhere, delete it as unknown, or overwrite it. If it has data nodes, first cut it off from them and its clients (docs/operations/backups.md).";
 
 /** Returns a copy of a plan with `GOING_BACK_WARNING` in the field `warning`, for JSON output. */
 export function withWarning(plan: object): object {

@@ -1,6 +1,6 @@
 /**
  * Measures what each choice of `durability` and `barrier.waitFor` costs an unmodified Kvrocks,
- * beside Kvrocks' own asynchronous replicas. docs/guides/choose-a-durability.md shows the results.
+ * beside Kvrocks' own asynchronous replicas. docs/performance.md shows the results.
  */
 import { mkdtempSync } from "node:fs";
 import { join } from "node:path";

@@ -25,7 +25,7 @@ export interface RequestsSizes {
 /** `writes`, `puts` and `gets` are per second, `usd` is per month. */
 type Sample = Readonly<Record<"rate" | "writes" | "puts" | "gets" | "usd", number>>;
 
-/** The requests of three members, and their price: the table of docs/operations/costs.md. */
+/** The requests of three members, and their price: the table of docs/performance.md#cost. */
 export async function requests(
   root: string,
   createBucket: () => Promise<BucketConfig>,

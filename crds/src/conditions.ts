@@ -98,7 +98,7 @@ const reasons = {
     meaning:
       "The prefix holds no cluster, but the backups, the Lease or a volume show that one existed.",
     action:
-      "Check `bucket`. If it is right, [recover](../operations/recovery.md) as the message says.",
+      "Check `bucket`. If it is right, [recover](../operations/backups.md#what-have-you-lost) as the message says.",
   },
   LedElsewhere: {
     of: ["Ready"],
@@ -289,7 +289,7 @@ const reasons = {
     of: ["Spread"],
     meaning:
       "Members share a node, all are in one of several zones, or none is in `primaryPlacement.preferredZone`.",
-    action: "[Move a standby](../operations/placement.md) to another node or zone.",
+    action: "[Move a standby](../operations/production.md#placement) to another node or zone.",
   },
   Consequence: {
     of: conditionTypes,

@@ -116,7 +116,7 @@ test.each(ALL_TESTS ? [...sampled, ...others] : sampled)(
 
     const lines = await oracle.check(first);
     expect([...new Set(lines.map(({ op }) => op))]).toEqual(expect.arrayContaining(ops.split(" ")));
-    // Rows that leave no trace in a table can cause a needless gap (docs/reference/changes.md).
+    // Rows that leave no trace in a table can cause a needless gap (docs/guides/changes.md).
     if (!ops.includes("gap") && !/--drop-cf|--delete-range/.test(flags)) expectNoFalseGap(lines);
     const changes = withoutResolved(lines);
     await follower.untilPrints(`"op":"resolved","slot":${changes.at(-1)?.slot},`);

@@ -13,7 +13,7 @@ import { StatusClient } from "../../operator/src/members/status-client.ts";
 import { findProblemFrom } from "../../api/src/problems.ts";
 
 // Members as users run them, elected through a Lease at a real API server. They have only the
-// permissions of docs/reference/permissions.md.
+// permissions of docs/guides/install.md#permissions-of-the-members.
 jest.setTimeout(180_000);
 
 const cluster = new TestCluster();

@@ -12,7 +12,7 @@ import { untilExited } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 
 // How `metamaster sidecar` watches and replaces its own pod, at a real API server and with only the
-// permissions of docs/reference/permissions.md. No kubelet runs the pods.
+// permissions of docs/guides/install.md#permissions-of-the-members. No kubelet runs the pods.
 jest.setTimeout(180_000);
 
 const cluster = new TestCluster();

@@ -1,5 +1,5 @@
 import { existsSync } from "node:fs";
-import { basename, dirname, join } from "node:path";
+import { dirname, join } from "node:path";
 import { describe, expect, test } from "@jest/globals";
 import { resource } from "../../crds/src/resource.ts";
 import { buildProgram as buildPlugin } from "../../kubectl/src/program.ts";
@@ -134,28 +134,8 @@ test("the README shows how to run a cluster, the demo and the tests", () => {
   expect(commands?.text).toMatch(/^make demo\nmake test$/);
 });
 
-test("the barrier guide shows the tested example programs", () => {
-  const programs = {
-    go: "go/main.go",
-    rust: "rust/main.rs",
-    java: "java/Barrier.java",
-    python: "python/barrier.py",
-  };
-  const guide = fencesOf("docs/guides/barrier.md");
-  for (const [language, path] of Object.entries(programs)) {
-    const shown = guide.filter((fence) => fence.language === language);
-    expect([language, shown.length]).toEqual([language, 1]);
-    const indented = textOf(`examples/barrier/${path}`);
-    // The Java code is indented, because it is in a class.
-    const plain = language === "java" ? indented.replaceAll(/^ {4}/gm, "") : indented;
-    expect(plain).toContain(shown[0]?.text.trim());
-  }
-});
-
 test("the guide to reads on standbys shows the tested example", () => {
-  const shown = fencesOf("docs/guides/reads-on-standbys.md").find(
-    ({ language }) => language === "cpp",
-  );
+  const shown = fencesOf("docs/guides/hot-standby.md").find(({ language }) => language === "cpp");
   const example = textOf("examples/standby-reads/replicated.h").replaceAll(/^ {2}/gm, "");
   expect(example).toContain(shown?.text.trim());
 });
@@ -177,12 +157,10 @@ test("alerts and dashboard use only documented metrics", () => {
   }
 });
 
-test("every alert has a runbook, and the index lists all runbooks", () => {
-  const alerts = [...textOf("charts/metamaster/files/alerts.yaml").matchAll(/- alert: (\w+)/g)].map(
-    ([, name]) => name,
+test("every alert has one section in Troubleshooting", () => {
+  const alerts = [...textOf("charts/metamaster/files/alerts.yaml").matchAll(/- alert: (\w+)/g)];
+  const sections = [...textOf("docs/runbooks/README.md").matchAll(/^### (MetaMaster\w+)$/gm)];
+  expect(sections.map(([, name]) => name).toSorted()).toEqual(
+    alerts.map(([, name]) => name).toSorted(),
   );
-  const named = filesOf("docs/runbooks/MetaMaster*.md").map((path) => basename(path, ".md"));
-  expect(new Set(named)).toEqual(new Set(alerts));
-  const listed = [...textOf("docs/runbooks/README.md").matchAll(/\((MetaMaster\w+)\.md\)/g)];
-  expect(new Set(listed.map(([, name]) => name))).toEqual(new Set(alerts));
 });

@@ -1,4 +1,3 @@
-import { basename } from "node:path";
 import { expect, test } from "@jest/globals";
 import { statusSchema } from "../../api/src/status.ts";
 import { STATUS_WORDS } from "../../kubectl/src/status-text.ts";
@@ -7,7 +6,7 @@ import { SUCCESSOR_PROBLEMS } from "../../sidecar/src/member/successor/successor
 import { DURABILITY_REASONS } from "../../sidecar/src/runtime/durability/protection.ts";
 import { STATUS_LABELS } from "../../sidecar/src/tools/cli/status-text.ts";
 import { PLAIN_ALERTS } from "../chart/plain-alerts.ts";
-import { filesOf, textOf } from "./documents.ts";
+import { textOf } from "./documents.ts";
 
 // What a reader needs who is new to the project, or has no Kubernetes.
 
@@ -25,18 +24,23 @@ test("the reference explains each label, role and reason of both `status` comman
   expect(printed.filter((word) => !explained.includes(word))).toEqual([]);
 });
 
-test.each(filesOf("docs/runbooks/MetaMaster*.md"))("%s works on plain machines", (path) => {
-  const text = textOf(path);
+const troubleshooting = textOf("docs/runbooks/README.md");
+const alertSections = [...troubleshooting.matchAll(/^### (MetaMaster\w+)\n([^]*?)(?=^#)/gm)].map(
+  ([, alert = "", text = ""]) => ({ alert, text }),
+);
+
+test("Troubleshooting begins with commands for plain machines", () => {
+  expect(troubleshooting).toMatch(/^On plain machines[^`]*```\nmetamaster status\njournalctl /m);
+});
+
+test.each(alertSections)("the remedies for $alert work on plain machines", ({ alert, text }) => {
   if (/^This alert exists only on Kubernetes\. /m.test(text)) {
-    expect(textOf(PLAIN_ALERTS)).not.toContain(basename(path, ".md"));
+    expect(textOf(PLAIN_ALERTS)).not.toContain(alert);
     return;
   }
-  expect(text).toMatch(/^On plain machines[^`]*```\n(metamaster|journalctl) /m);
-  const forAll = text
-    .replace(/^### On Kubernetes$[^]*/m, "")
-    .replace(/^On Kubernetes:\s+```[^]*?```/m, "");
-  const unmarked = forAll
-    .split(/\n\n|\n(?=- |\d\. )/)
+  const unmarked = text
+    .replace(/^\*\*On Kubernetes[,:]\*\*[^]*/m, "")
+    .split(/\n\n|\n(?=- |\d\. |\| )/)
     .filter((part) => /\b(kubectl|helm|pods?|nodes?|operator|spec|chart|Secret)\b/.test(part))
     .filter((part) => !part.includes("Kubernetes"));
   expect(unmarked).toEqual([]);

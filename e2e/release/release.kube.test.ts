@@ -136,7 +136,7 @@ describe.each([...ARCHITECTURES, "npm/lib/node_modules/metamaster"])("%s", (name
     expect(targets).toEqual(expect.arrayContaining(some));
     expect(targets.filter(isMissing)).toEqual([]);
     expect(read("README.md")).toContain(`(${HOMEPAGE}/blob/v${VERSION}/CONTRIBUTING.md)`);
-    expect(filesOf("docs/{plan.md,.vitepress,package.json,node_modules}")).toEqual([]);
+    expect(filesOf("docs/{.vitepress,package.json,node_modules}")).toEqual([]);
     const installed = read("docs/guides/install.md").match(
       /(?<=\/opt\/metamaster\/)completions\/\S+/g,
     );

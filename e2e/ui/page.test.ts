@@ -292,7 +292,7 @@ test("the page shows a failover and a mass deletion, and its command undoes the 
     .getByText(/deletes\. Show/)
     .first()
     .click();
-  await untilShown(refusing, "#caution", /turned off .*restoreInPlace: Forbid.*data-nodes\.md/);
+  await untilShown(refusing, "#caution", /turned off .*restoreInPlace: Forbid.*backups\.md/);
   expect(await refusing.innerText("#undo")).not.toMatch(/--in-place|Copy|command below/);
   await refusing.close();
 

@@ -9,7 +9,7 @@ cluster: ceph-mon
 dataDirectory: /data
 bucket:
   url: s3://my-bucket/ceph-mon
-restoreInPlace: Forbid # keep this default, because the OSDs don't go back (docs/guides/data-nodes.md)
+restoreInPlace: Forbid # keep this default, because the OSDs don't go back (docs/operations/backups.md#masters-with-data-nodes)
 durability: OnSync # it syncs each write, and its clients connect to the address in the monmap
 health:
   tcp: 127.0.0.1:3300 # the address in the monmap

@@ -1,6 +1,6 @@
 # The master of Curvine (https://github.com/CurvineIO/curvine), without its Raft group. Workers and
 # clients need the section `client` below. This file is for `kubectl apply`. If you already run
-# Curvine's chart, follow docs/guides/from-a-raft-group.md instead.
+# Curvine's chart, follow docs/guides/adopt.md#a-raft-group instead.
 #
 # Curvine replies first, and writes to its journal about 10 ms later (writer_flush_batch_ms), or more
 # on a busy machine. It doesn't write the rest when it is stopped. So a failover or a switchover can
@@ -42,7 +42,7 @@ spec:
     credentials:
       secretRef:
         name: meta-bucket
-  restoreInPlace: Forbid # keep this default, because the workers' blocks don't go back (docs/guides/data-nodes.md)
+  restoreInPlace: Forbid # keep this default, because the workers' blocks don't go back (docs/operations/backups.md#masters-with-data-nodes)
   durability: Async # Curvine replies before it writes, so holding back its replies protects nothing
   template:
     spec:

@@ -5,7 +5,7 @@
 #
 # With these settings no acknowledged write is lost with a machine. To keep Kvrocks' full speed
 # instead, and lose about 20 ms of writes, replace `proxy` by `durability: Async`.
-# Don't use OnSync, which makes pipelines very slow (docs/guides/choose-a-durability.md).
+# Don't use OnSync, which makes pipelines very slow (docs/guides/durability.md).
 cluster: kvrocks
 dataDirectory: /data
 bucket:

@@ -1,5 +1,5 @@
 // A key-value master for `gate: RoleAware`. It writes on the primary, and serves reads from a
-// RocksDB secondary instance on standbys. See docs/guides/reads-on-standbys.md.
+// RocksDB secondary instance on standbys. See docs/guides/hot-standby.md.
 //
 //   g++ -std=c++17 -o standby-reads main.cc -lrocksdb
 //   standby-reads DATABASE SCRATCH_DIRECTORY [HOST:]PORT

@@ -1,4 +1,4 @@
-// A replicated RocksDB that follows the member's role. See docs/guides/reads-on-standbys.md.
+// A replicated RocksDB that follows the member's role. See docs/guides/hot-standby.md.
 #pragma once
 #include <rocksdb/db.h>
 

@@ -1,6 +1,9 @@
 import type { Health } from "./status-view.ts";
 
-/** The plugin's exit codes. Scripts depend on them (docs/operations/kubectl.md). */
+/**
+ * The plugin's exit codes. Scripts depend on them
+ * (docs/operations/monitoring.md#the-kubectl-plugin).
+ */
 export const exitCodes = { ok: 0, failure: 1, usage: 2, paused: 3, interrupted: 130 } as const;
 
 /** The exit code of `status` for each state of the cluster. */

@@ -30,7 +30,7 @@ static _Noreturn void refuse(const char *what, const char *detail) {
   fprintf(stderr,
           "The drill's master was not started, because its pod can't be cut off from the network: "
           "%s: %s. Isolate the pod with a NetworkPolicy instead, and then set "
-          "spec.backup.drill.network: Open (docs/reference/drills.md).\n",
+          "spec.backup.drill.network: Open (docs/operations/backups.md#how-a-drill-differs-from-a-member).\n",
           what, detail);
   exit(EXIT_FAILURE);
 }

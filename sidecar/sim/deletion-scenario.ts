@@ -68,7 +68,7 @@ export async function runDeletionScenario(context: ScenarioContext): Promise<voi
   }
 }
 
-/** Follows docs/reference/storage.md, but misses the members that sleep. */
+/** Follows docs/guides/bucket.md, but misses the members that sleep. */
 async function deleteCluster(
   context: ScenarioContext,
   cluster: Cluster,

@@ -1,4 +1,4 @@
-# templates/prometheusrule.yaml makes a PrometheusRule of these. Each alert has a runbook in docs/runbooks.
+# templates/prometheusrule.yaml makes a PrometheusRule of these. Each alert has a section in docs/runbooks/README.md.
 # `make docs` makes examples/prometheus/alerts.yaml of them, for members without Kubernetes. There
 # `plainExpr` replaces an `expr` that needs the operator's metrics, and `false` leaves the alert out.
 groups:

@@ -10,7 +10,7 @@ import { readRows } from "../read-rows.ts";
 import { statusesDuring } from "../statuses-during.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// Follows docs/operations/undo.md.
+// Follows docs/operations/backups.md#undo-a-mistake.
 
 /** Ends the master at every start while its WAL has the row `poison`. */
 const failsOnPoison = `

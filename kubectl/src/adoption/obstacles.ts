@@ -164,7 +164,7 @@ function meshObstacle({ workload: { pod } }: Candidate): Obstacle | undefined {
   if (proxy === undefined) return undefined;
   return [
     `Its pod has the container ${proxy.name}, which would start after the sidecar and leave that without a network.`,
-    "Let the mesh inject its proxy as a native sidecar, as docs/guides/kubernetes-environments.md explains.",
+    "Let the mesh inject its proxy as a native sidecar, as docs/operations/production.md#kubernetes-environments explains.",
   ];
 }
 

@@ -50,7 +50,7 @@ export function findMaster(workload: Workload, wanted: string | undefined): V1Co
     throw refusal(
       workload,
       "None of its containers mounts a claim of its own.",
-      "If the data is on another kind of volume, follow the steps by hand in docs/guides/existing-data.md.",
+      "If the data is on another kind of volume, follow the steps by hand in docs/guides/your-master.md#start-from-existing-data.",
     );
   }
 

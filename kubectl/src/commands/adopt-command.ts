@@ -83,7 +83,7 @@ function statefulSetName(target: string): string {
   if (!name.includes("/")) return name;
   throw new Failure(
     `Can't adopt ${target}, because only a StatefulSet can be adopted.`,
-    "Pass statefulset/NAME. For a Deployment, follow the steps by hand in docs/guides/existing-data.md.",
+    "Pass statefulset/NAME. For a Deployment, follow the steps by hand in docs/guides/your-master.md#start-from-existing-data.",
   );
 }
 

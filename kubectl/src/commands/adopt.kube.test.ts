@@ -81,7 +81,10 @@ test.each<[string, string | RegExp, string, string[]?]>([
 
 test("a Deployment is refused with a pointer to the steps by hand", async () => {
   const { code, err } = await plugin.run("adopt", "deployment/db", "--bucket=s3://bucket/db");
-  expect([code, err]).toEqual([1, expect.stringContaining("docs/guides/existing-data.md")]);
+  expect([code, err]).toEqual([
+    1,
+    expect.stringContaining("docs/guides/your-master.md#start-from-existing-data"),
+  ]);
 });
 
 test.each<[string, string | RegExp, string, object]>([

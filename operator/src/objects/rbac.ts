@@ -28,8 +28,8 @@ export function serviceAccount(cluster: MetaMasterCluster): Manifest<V1ServiceAc
 }
 
 /**
- * Builds the members' Role (docs/reference/permissions.md). Each rule is limited by name to the
- * cluster's own Lease, pods or namespace.
+ * Builds the members' Role (docs/guides/install.md#permissions-of-the-members). Each rule is
+ * limited by name to the cluster's own Lease, pods or namespace.
  */
 export function role(cluster: MetaMasterCluster): Manifest<V1Role> {
   const { name } = cluster.metadata;

@@ -19,4 +19,4 @@ export function emptyDirectoryAdvice(purpose: string): string {
  * because the procedure takes several steps.
  */
 export const KEEP_DISK =
-  'To continue with the data of a disk, follow "Keep the data of a disk" in docs/operations/recovery.md.';
+  'To continue with the data of a disk, follow "Keep the data of a disk" in docs/operations/backups.md.';

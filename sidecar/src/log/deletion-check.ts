@@ -11,7 +11,7 @@ import { putDefaults, readSlot } from "./slot-put.ts";
 
 /**
  * After this long without a durable entry, a writer may have been paused while its prefix was
- * emptied. Users wait twice as long before they empty a prefix (docs/reference/storage.md).
+ * emptied. Users wait twice as long before they empty a prefix (docs/guides/bucket.md).
  */
 const SILENCE_MS = 30_000;
 const PAUSE_MS = 500;

@@ -53,7 +53,7 @@ const LATE_MS_MIN = 180_000;
 const EXAMINE_EVERY_MS = 15_000;
 const PROBLEM_CHARS_MAX = 1000;
 const ISOLATION_REFUSED =
-  "Its master can't be cut off from the network, which takes an init container with NET_ADMIN. Allow that container, or isolate the pod with a NetworkPolicy and then set spec.backup.drill.network: Open (docs/reference/drills.md). Kubernetes refuses its pod";
+  "Its master can't be cut off from the network, which takes an init container with NET_ADMIN. Allow that container, or isolate the pod with a NetworkPolicy and then set spec.backup.drill.network: Open (docs/operations/backups.md#how-a-drill-differs-from-a-member). Kubernetes refuses its pod";
 
 type Results = Pick<RunStatus, "lastSuccess" | "lastFailure">;
 

@@ -147,7 +147,7 @@ function remedy({ cluster, hasHadCluster, check, withData }: FoundingFacts): str
   const { metadata, spec } = cluster;
   if (withData.length > 0) {
     return [
-      `The volumes of ${withData.join(", ")} may have the newest data: keep them, and see docs/operations/recovery.md`,
+      `The volumes of ${withData.join(", ")} may have the newest data: keep them, and see docs/operations/backups.md#what-have-you-lost`,
       `Only if they are lost too, run: ${discardCommand(cluster, withData)}`,
     ];
   }

@@ -6,7 +6,7 @@ export const bucketErrorCodes = {
     kind: "invalid",
     meaning: "The object store rejected the credentials, or they lack a permission.",
     remedy:
-      "Put the credentials into the files in `bucket.credentialsDirectory`, or where the store's SDK finds them. docs/reference/permissions.md lists the permissions that they need.",
+      "Put the credentials into the files in `bucket.credentialsDirectory`, or where the store's SDK finds them. docs/guides/bucket.md lists the permissions that they need.",
   },
   BucketCallInvalid: {
     kind: "invalid",

@@ -6,7 +6,7 @@ export const kubeErrorCodes = {
     kind: "invalid",
     meaning: "The pod's service account lacks a permission.",
     remedy:
-      "Check the pod's service account. docs/reference/permissions.md lists the rules that it needs.",
+      "Check the pod's service account. docs/guides/install.md#permissions-of-the-members lists the rules that it needs.",
   },
   KubeAnswerInvalid: {
     kind: "corrupt",

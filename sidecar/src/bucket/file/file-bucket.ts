@@ -399,7 +399,7 @@ export class FileBucket implements Bucket {
       throw rootMissing(
         root,
         true,
-        "If it was moved, move it back. If it is lost, see docs/operations/recovery.md.",
+        "If it was moved, move it back. If it is lost, see docs/operations/backups.md#what-have-you-lost.",
       );
     }
     if (found.ino !== this.#rootInode) throw rootReplaced(this.url, root);

@@ -54,7 +54,7 @@ export interface RingEnd {
 class TornWrite extends Error {}
 
 /**
- * Reads and writes the format of the tail file (docs/reference/data-directory.md).
+ * Reads and writes the format of the tail file (docs/reference/formats.md#the-tail).
  *
  * The pieces of a connection form a byte stream, in which each piece is followed by its length.
  * Full pages of the stream go into a ring buffer. The incomplete last page goes with a header, the

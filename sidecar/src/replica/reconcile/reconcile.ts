@@ -74,7 +74,7 @@ const END = { kind: "end" } as const;
  *   member has claimed since. Otherwise they go to quarantine, and the disk is restored.
  * - Files without a local state are adopted, repaired or refused.
  *
- * docs/reference/data-directory.md lists all cases.
+ * docs/protocol.md#a-member-starts lists all cases.
  */
 export class Reconciler {
   readonly #deps: ReconcileDeps;

@@ -31,6 +31,6 @@ export function undoRefusal({ gate, restoreInPlace }: UndoSettings): MetaMasterE
   if (restoreInPlace !== "Forbid") return undefined;
   return undoRefused(
     "The restore in place is turned off for this cluster (`restoreInPlace: Forbid`, the default).",
-    "If the master keeps all of its data in the data directory, set `restoreInPlace: Allow`. Without Kubernetes, then restart each member. If it manages data on other machines, an undo can destroy that data, so follow docs/guides/data-nodes.md.",
+    "If the master keeps all of its data in the data directory, set `restoreInPlace: Allow`. Without Kubernetes, then restart each member. If it manages data on other machines, an undo can destroy that data, so follow docs/operations/backups.md#masters-with-data-nodes.",
   );
 }

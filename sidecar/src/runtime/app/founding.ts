@@ -33,7 +33,7 @@ import type { BucketWiring, Wiring } from "./wiring.ts";
 // This file has the rules for initializing ("founding") a cluster in an empty prefix.
 // `checkMayFound` decides whether a member may do so, `readCloneSource` selects the state that the
 // cluster starts from, and `beginningOf` decides whether this disk may supply the first data
-// (docs/history.md).
+// (docs/protocol.md#the-life-of-a-cluster).
 //
 // An empty prefix may also be a mistyped one, or a share that is not mounted. So a cluster is
 // initialized only on request.
@@ -220,7 +220,7 @@ export async function checkNoEarlierData(
   if (wiring.checkNoBackups === undefined) return;
   if (await hasContent(reader, snapshots, signal)) return;
 
-  const hint = `If you are restoring the bucket's objects, stop all members until that is complete. Otherwise remove cluster.json and any log entries from ${url}, and see docs/operations/recovery.md.`;
+  const hint = `If you are restoring the bucket's objects, stop all members until that is complete. Otherwise remove cluster.json and any log entries from ${url}, and see docs/operations/backups.md#what-have-you-lost.`;
   await wiring.checkNoBackups(signal).catch((error: unknown) => {
     signal.throwIfAborted();
     const isLost = hasCode(error, "HistoryLost");
@@ -379,7 +379,7 @@ async function checkNewestTimeline(
     "BackupTimelineRefused",
     `\`bootstrap.from\` selects the backup ${id}, which is from before the last recovery. The newest backup is ${backupId(newest)}.`,
     {
-      hint: `To restore the newest backup, set \`bootstrap.from\` to \`{ backup: latest }\`. If you do want ${id}, run \`metamaster bootstrap --backup ${id}\`, or on Kubernetes see docs/operations/recovery.md.`,
+      hint: `To restore the newest backup, set \`bootstrap.from\` to \`{ backup: latest }\`. If you do want ${id}, run \`metamaster bootstrap --backup ${id}\`, or on Kubernetes see docs/operations/backups.md#what-have-you-lost.`,
     },
   );
 }

@@ -63,7 +63,7 @@ async function expectCluster({ retrying }: Store, signal: AbortSignal): Promise<
   const cluster = await readCluster(retrying, signal);
   if (cluster === undefined) {
     throw new MetaMasterError("HistoryMissing", `${retrying.url} holds no cluster.`, {
-      hint: "Check `bucket.url`. If the bucket is lost, see docs/operations/recovery.md. `metamaster init` initializes a new cluster.",
+      hint: "Check `bucket.url`. If the bucket is lost, see docs/operations/backups.md#what-have-you-lost. `metamaster init` initializes a new cluster.",
     });
   }
   return cluster;

@@ -76,16 +76,16 @@ const bucket = z.strictObject({
   ),
   credentialsDirectory: advanced(
     path(
-      "Directory with the bucket's credentials as files. See the [file names](storage.md#credentials).",
+      "Directory with the bucket's credentials as files. See the [file names](../guides/bucket.md#credentials).",
     ).optional(),
   ),
   caFile: advanced(path("PEM file with the CA certificate of the store.").optional()),
   encryptionKeysDirectory: path(
-    "Directory with the keys that encrypt all objects in the bucket. [Encryption](storage.md#encryption) can only be turned on for a new cluster.",
+    "Directory with the keys that encrypt all objects in the bucket. [Encryption](../guides/bucket.md#encryption) can only be turned on for a new cluster.",
   ).optional(),
   originalUrl: advanced(
     bucketUrl(
-      "URL at which an encrypted cluster was created. Set it if you have [moved its objects](storage.md#moving-an-encrypted-bucket).",
+      "URL at which an encrypted cluster was created. Set it if you have [moved its objects](../guides/bucket.md#moving-an-encrypted-bucket).",
     ).optional(),
   ),
 });
@@ -282,7 +282,7 @@ export const configSchema = z.strictObject({
   databases: advanced(
     z.array(z.string().min(1).max(200)).max(64).prefault([]).meta({
       description:
-        "A pattern, such as `shards/*`, lets the master [create and delete databases](data-directory.md#new-and-deleted-databases) that match it at any time. A plain path names a database that must exist. List such paths in the order in which the master writes to them, so that a failover doesn't keep a later write in one database and lose an earlier write in another.",
+        "A pattern, such as `shards/*`, lets the master [create and delete databases](files-and-pod.md#new-and-deleted-databases) that match it at any time. A plain path names a database that must exist. List such paths in the order in which the master writes to them, so that a failover doesn't keep a later write in one database and lose an earlier write in another.",
       expected:
         'a list of paths or globs relative to `dataDirectory`, like ["journal", "shards/*"]',
     }),
@@ -400,7 +400,7 @@ export const configSchema = z.strictObject({
     .prefault({}),
   restoreInPlace: advanced(
     choice(
-      "Whether an undo (`restore --in-place`) is allowed. Set `Allow` on all members, but only if the master has no [data nodes](../guides/data-nodes.md).",
+      "Whether an undo (`restore --in-place`) is allowed. Set `Allow` on all members, but only if the master has no [data nodes](../operations/backups.md#masters-with-data-nodes).",
       ["Allow", "Forbid"],
     ).prefault("Forbid"),
   ),

@@ -73,7 +73,7 @@ interface Run {
 
 /**
  * Controls a master that runs in another container of this pod, through the shared process
- * namespace (docs/reference/pod.md).
+ * namespace (docs/protocol.md#keeping-a-master-from-running).
  *
  * The kubelet starts and restarts that container, so this class decides only whether the master can
  * open its databases. `start` releases the `DatabaseLockout` and opens the `Gate`. `stop` and

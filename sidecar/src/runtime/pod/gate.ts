@@ -2,8 +2,8 @@ import { Notify } from "../../base/concurrency/notify.ts";
 
 /**
  * A flag that says whether the master may start. With `gate: HoldStart`, the sidecar's startup
- * probe waits for it at `/v1/gate` (docs/reference/pod.md). With `HoldProcess`, the master's
- * process waits for it.
+ * probe waits for it at `/v1/gate` (docs/protocol.md#keeping-a-master-from-running). With
+ * `HoldProcess`, the master's process waits for it.
  */
 export class Gate {
   readonly #changes = new Notify();

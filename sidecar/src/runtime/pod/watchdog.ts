@@ -29,9 +29,9 @@ export interface WatchdogDeps {
 }
 
 /**
- * Kills the master if its sidecar is dead or late (docs/reference/pod.md). The sidecar connects,
- * and either keeps extending a deadline or reports that no master runs. The watchdog locks the
- * databases and kills every process that holds a `LOCK` in these cases:
+ * Kills the master if its sidecar is dead or late (docs/protocol.md#keeping-a-master-from-running).
+ * The sidecar connects, and either keeps extending a deadline or reports that no master runs. The
+ * watchdog locks the databases and kills every process that holds a `LOCK` in these cases:
  *
  * - The deadline passes.
  * - The connection ends while a master may run.

@@ -1,4 +1,4 @@
-/** The lines of the change stream. docs/reference/changes.md describes each field. */
+/** The lines of the change stream. docs/guides/changes.md describes each field. */
 
 interface InSlot {
   /**

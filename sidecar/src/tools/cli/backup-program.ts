@@ -77,7 +77,7 @@ export function addBootstrap(program: Command, invoke: Invoke): void {
     .command("bootstrap")
     .summary("initialize the cluster from a backup or from another cluster")
     .description(
-      "Initializes the cluster in an empty prefix, and restores its initial data into `dataDirectory`. The data comes from the backup given with --backup, or otherwise from the source in `bootstrap.from`. Afterward, start `metamaster run` on this machine to upload the data. New backups can go to the same prefix as the old ones.\n\nThe command never overwrites a file or an existing cluster. If it is interrupted, run it again to continue. See docs/operations/recovery.md.",
+      "Initializes the cluster in an empty prefix, and restores its initial data into `dataDirectory`. The data comes from the backup given with --backup, or otherwise from the source in `bootstrap.from`. Afterward, start `metamaster run` on this machine to upload the data. New backups can go to the same prefix as the old ones.\n\nThe command never overwrites a file or an existing cluster. If it is interrupted, run it again to continue. See docs/operations/backups.md#what-have-you-lost.",
     )
     .option("--backup <backup>", "restore a backup: its name, its ID or latest", backupSelector)
     .action((options: CommonOptions & BootstrapOptions) =>

@@ -13,7 +13,7 @@ export function addChanges(program: Command): Command {
     .command("changes")
     .summary("show or follow changes to keys")
     .description(
-      "Prints which keys were written or deleted, in the order of each database's WAL. Only durable, committed changes appear. The command only reads the bucket. Without --after or --since, it starts at the oldest change that the log still has.\n\nA `gap` line means that a database may have changed in a way that the output doesn't show. Of the filters, only --database can hide a gap.\n\nWith `-o json`, each line is a JSON object. A line whose `op` is `resolved` means that all changes up to its slot have been printed. To continue later, pass the `cursor` field of the last such line to --after. See docs/reference/changes.md.",
+      "Prints which keys were written or deleted, in the order of each database's WAL. Only durable, committed changes appear. The command only reads the bucket. Without --after or --since, it starts at the oldest change that the log still has.\n\nA `gap` line means that a database may have changed in a way that the output doesn't show. Of the filters, only --database can hide a gap.\n\nWith `-o json`, each line is a JSON object. A line whose `op` is `resolved` means that all changes up to its slot have been printed. To continue later, pass the `cursor` field of the last such line to --after. See docs/guides/changes.md.",
     )
     .addOption(
       new Option("--after <cursor|slot>", "begin after this cursor or slot")

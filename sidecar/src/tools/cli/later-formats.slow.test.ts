@@ -37,7 +37,7 @@ import { logFeed } from "../ui/log-feed.ts";
 import { later, laterVersion } from "./testing/later-version.ts";
 import { StoredCluster } from "./testing/stored-cluster.ts";
 
-// The table of docs/reference/versions.md: where a later release has written, and who reads it.
+// The table of docs/reference/formats.md#versions-of-formats: where a later release has written, and who reads it.
 
 let cluster: StoredCluster;
 let backupSettings: readonly string[];
@@ -339,7 +339,7 @@ describe("a backup store", () => {
   test("with later backups still restores an earlier one by its name", async () => {
     await writeLaterBackup("snapshot", /snapshots\//);
     expect(await (await runs("restore", "--backup", "before", "--to", "DIRECTORY")())()).toBe("ok");
-    // The way back in docs/operations/upgrade.md.
+    // The way back in docs/operations/changes.md#upgrade-metamaster.
     mkdirSync(cluster.path("case/another"));
     const settings = [
       `bucket.url=file://${cluster.path("case/another")}`,

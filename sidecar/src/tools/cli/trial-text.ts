@@ -147,14 +147,14 @@ export function verdictOf(
 
 /**
  * Says what the chosen settings cost, and which setting changes that. The texts summarize
- * docs/guides/choose-a-durability.md.
+ * docs/guides/durability.md.
  */
 export function costText(
   durability: Durability,
   { waitFor }: Config["barrier"],
   hasSuccessor: boolean,
 ): string {
-  const guide = "docs/guides/choose-a-durability.md compares the choices.";
+  const guide = "docs/guides/durability.md compares the choices.";
   const standby = [
     ...(waitFor === "Standby" ? [] : ["`barrier.waitFor: Standby`"]),
     ...(hasSuccessor ? [] : ["a `peer.address` on each member"]),

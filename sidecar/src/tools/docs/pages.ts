@@ -105,7 +105,7 @@ function configPage(): string {
   const advancedTable = settingsTable(settings.filter(({ advanced }) => advanced));
   return page(
     "Configuration",
-    "The configuration is one YAML file. An environment variable overrides the file, and `--set path=value` overrides both: `wal.maxDelay` is `METAMASTER_WAL_MAX_DELAY` or `--set wal.maxDelay=1s`. Unknown settings are errors. `metamaster config explain` prints every value and where it came from.\n\nRelative paths start from the file's directory. Durations are written like `500ms`, `15s`, `5m`, `1h` or `7d`, sizes like `64KiB`, `8MiB` or `2GiB`. Credentials for the bucket are never in the file: see [storage](storage.md#credentials).",
+    "The configuration is one YAML file. An environment variable overrides the file, and `--set path=value` overrides both: `wal.maxDelay` is `METAMASTER_WAL_MAX_DELAY` or `--set wal.maxDelay=1s`. Unknown settings are errors. `metamaster config explain` prints every value and where it came from.\n\nRelative paths start from the file's directory. Durations are written like `500ms`, `15s`, `5m`, `1h` or `7d`, sizes like `64KiB`, `8MiB` or `2GiB`. Credentials for the bucket are never in the file: see [storage](../guides/bucket.md#credentials).",
     [
       commonTable,
       `## Advanced\n\nThe defaults fit most clusters. In a pod, \`metamaster config explain\` shows a few more settings, which only the operator sets.\n\n${advancedTable}`,

@@ -1,7 +1,7 @@
 /**
  * The setting `databases`, with which a user declares where the master may create and delete
  * databases, and the error for a master that does so elsewhere. The rule is in
- * docs/reference/data-directory.md#new-and-deleted-databases.
+ * docs/reference/files-and-pod.md#new-and-deleted-databases.
  *
  * All paths are relative to the data directory.
  */

@@ -15,7 +15,7 @@ export interface DatabaseLocation {
  * directory.
  */
 export interface Layout {
-  /** An absolute path. docs/reference/data-directory.md says what is replicated in it. */
+  /** An absolute path. docs/reference/files-and-pod.md says what is replicated in it. */
   readonly dataDirectory: string;
   /** Globs relative to `dataDirectory`. */
   readonly exclude: readonly string[];

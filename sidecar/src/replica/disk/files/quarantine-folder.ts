@@ -2,7 +2,7 @@ import { dirname } from "node:path";
 import { hasCode } from "../../../base/errors.ts";
 import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
 
-/** The end of a quarantine's name. docs/reference/data-directory.md explains each kind. */
+/** The end of a quarantine's name. docs/reference/files-and-pod.md explains each kind. */
 export type QuarantineKind = `epoch${number}` | `epoch${number}-tail` | "found" | "wal";
 
 /** Matches the name of a quarantine: the UTC time, a number if the name was taken, and the kind. */

@@ -2,7 +2,7 @@
  * The work of `metamaster leave`. It first makes a plan, which changes nothing. It then prepares
  * the data, ends the cluster in the bucket, and removes MetaMaster's own files, in this order.
  * After an interruption, the next run finds out from the bucket and the local state where to
- * continue. docs/history.md has the rules.
+ * continue. docs/protocol.md#the-life-of-a-cluster has the rules.
  */
 import { withDeadline } from "../../../base/concurrency/deadline.ts";
 import { messageOf, MetaMasterError } from "../../../base/errors.ts";

@@ -3,7 +3,7 @@ import { crc32 } from "node:zlib";
 import { FORMAT_VERSIONS, type Format } from "../../../base/format-versions.ts";
 
 // What an invented later release writes. Each sample has only the frame that all versions keep
-// (docs/reference/versions.md), and uses none of our encoders.
+// (docs/reference/formats.md#versions-of-formats), and uses none of our encoders.
 
 const UNKNOWN = "a layout that no release has had";
 
