@@ -1,7 +1,7 @@
 /**
  * The paths of a file set are the same on every member, and have the form `<root>/<rest>`. The root
  * stands for a database's directory, for its separate WAL directory, or for all extra files
- * (docs/reference/formats.md#the-file set).
+ * (docs/reference/formats.md#the-file-set).
  */
 import { dirname } from "node:path";
 import { MetaMasterError } from "../../../base/errors.ts";
