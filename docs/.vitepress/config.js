@@ -33,7 +33,7 @@ const SECTIONS = {
   ],
   "Rely on it": ["guarantees", "performance"],
   Reference: ["reference/api", "reference/config", "reference/cli", "reference/*"],
-  "For contributors": ["protocol", "reference/formats"],
+  "For contributors": ["protocol", "reference/formats", "private-apis"],
 };
 const COLLAPSED = new Set(["Reference", "For contributors"]);
 
