@@ -39,6 +39,7 @@ test.each(alertSections)("the remedies for $alert work on plain machines", ({ al
     return;
   }
   const unmarked = text
+    .replaceAll(/\]\(.*?\)/g, "]")
     .replace(/^\*\*On Kubernetes[,:]\*\*[^]*/m, "")
     .split(/\n\n|\n(?=- |\d\. |\| )/)
     .filter((part) => /\b(kubectl|helm|pods?|nodes?|operator|spec|chart|Secret)\b/.test(part))

@@ -45,9 +45,13 @@ slowTest(
   BUILD_MS,
 );
 
-test("without a compiler, npm installs nothing, and the message says what to install", async () => {
-  await expect(install(GIT_URL, { CC: "no-such-compiler" })).rejects.toThrow(
-    "Install the packages make, gcc and libc6-dev",
-  );
-  expect(existsSync(join(cluster.root, "npm/lib/node_modules/metamaster"))).toBe(false);
-});
+test(
+  "without a compiler, npm installs nothing, and the message says what to install",
+  async () => {
+    await expect(install(GIT_URL, { CC: "no-such-compiler" })).rejects.toThrow(
+      "Install the packages make, gcc and libc6-dev",
+    );
+    expect(existsSync(join(cluster.root, "npm/lib/node_modules/metamaster"))).toBe(false);
+  },
+  BUILD_MS,
+);
