@@ -22,7 +22,7 @@ import {
 import { decodeSnapshot, encodeSnapshot } from "../../sidecar/src/log/format/snapshot.ts";
 import { SEGMENT_SLOTS } from "../../sidecar/src/log/segments.ts";
 import { decodeState, encodeState } from "../../sidecar/src/replica/disk/local-state.ts";
-import { formatShapes, KINDS_AND_OPERATIONS, settingNames } from "./format-shapes.ts";
+import { formatShapes, KINDS_AND_OPERATIONS } from "./format-shapes.ts";
 import { releases, sampleOf, SAMPLED_VERSIONS, SAMPLES, unpack } from "./sample-set.ts";
 import { compression, entriesIn, namesIn, objectsIn, type StoredObject } from "./stored-objects.ts";
 
@@ -172,12 +172,6 @@ describe.each(releases())("in the samples of %s", (release) => {
     for (const format of (Object.keys(shapes) as Format[]).filter(isCurrent)) {
       expect([format, shapes[format]]).toEqual([format, sample.shapes[format]]);
     }
-  });
-
-  test.each(["settings", "spec"] as const)("each name in the %s still exists", (kind) => {
-    const known = new Set(settingNames()[kind]);
-    expect(sample.names[kind].length).toBeGreaterThan(40);
-    expect(sample.names[kind].filter((name) => !known.has(name))).toEqual([]);
   });
 
   test("the operator reads each status, also with a field of a later release", () => {

@@ -2,7 +2,6 @@ import { createSecretKey } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { customResourceDefinition } from "../../crds/src/index.ts";
 import type { Format } from "../../sidecar/src/base/format-versions.ts";
 import { sha256Hex } from "../../sidecar/src/base/sha256.ts";
 import { bytesSource } from "../../sidecar/src/bucket/byte-source.ts";
@@ -26,9 +25,7 @@ import { encodePiece } from "../../sidecar/src/member/successor/piece.ts";
 import { TailRing } from "../../sidecar/src/member/successor/tail-ring.ts";
 import type { LocalState } from "../../sidecar/src/replica/disk/local-state.ts";
 import { openSystem } from "../../sidecar/src/runtime/app/system.ts";
-import { schemaRoot, type SchemaNode } from "../../sidecar/src/runtime/config/schema-walk.ts";
 import { cursorOf } from "../../sidecar/src/tools/changes/change-cursor.ts";
-import type { Sample } from "./sample-set.ts";
 
 // What the bytes of the samples can't show: fields that no sample has, and formats that can't be
 // encoded again from a file. If the compiler refuses a list here, a format has changed.
@@ -140,29 +137,4 @@ export async function formatShapes(): Promise<Partial<Record<Format, string>>> {
     peer: sha256Hex(Buffer.concat(Object.values(messages).map(encodeMessage))),
     cursor: cursorOf({ slot: 717, chain: id.repeat(2) }),
   };
-}
-
-const settingsOf = ({ path, children, element }: SchemaNode): string[] =>
-  children.length > 0 ? children.flatMap(settingsOf) : element ? settingsOf(element) : [path];
-
-interface JsonSchema {
-  readonly properties?: Readonly<Record<string, JsonSchema>>;
-  readonly items?: JsonSchema;
-}
-
-function fieldsOf({ properties, items }: JsonSchema, path: string): string[] {
-  if (items !== undefined) return fieldsOf(items, `${path}[]`);
-  const children = Object.entries(properties ?? {});
-  return children.length === 0
-    ? [path]
-    : children.flatMap(([name, each]) => fieldsOf(each, `${path}.${name}`));
-}
-
-/** Every setting, and every field of the resource. A later release may only add some. */
-export function settingNames(): Sample["names"] {
-  const { spec } = customResourceDefinition() as {
-    spec: { versions: { schema: { openAPIV3Schema: JsonSchema } }[] };
-  };
-  const schema = spec.versions[0]?.schema.openAPIV3Schema.properties?.["spec"] ?? {};
-  return { settings: settingsOf(schemaRoot), spec: fieldsOf(schema, "spec") };
 }

@@ -6,7 +6,7 @@ import { parseArgs } from "node:util";
 import { stringify } from "yaml";
 import { productVersion } from "../../sidecar/src/runtime/app/system.ts";
 import { documentedClusters } from "../docs/documents.ts";
-import { formatShapes, settingNames } from "./format-shapes.ts";
+import { formatShapes } from "./format-shapes.ts";
 import { SampleCluster } from "./sample-cluster.ts";
 import { pack, SAMPLED_VERSIONS, SAMPLES, type History, type Sample } from "./sample-set.ts";
 import { crashWithTails, writeHistory } from "./write-history.ts";
@@ -66,7 +66,6 @@ try {
     crashed,
     statuses,
     shapes: await formatShapes(),
-    names: settingNames(),
   };
   const resources = documentedClusters()
     .filter(([where]) => !where.startsWith("e2e/samples/"))

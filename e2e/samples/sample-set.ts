@@ -42,7 +42,6 @@ export interface Sample {
   readonly statuses: readonly object[];
   /** See format-shapes.ts. */
   readonly shapes: Readonly<Partial<Record<Format, string>>>;
-  readonly names: { readonly settings: readonly string[]; readonly spec: readonly string[] };
 }
 
 /** The releases that have samples. */

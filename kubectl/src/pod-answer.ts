@@ -36,7 +36,7 @@ export async function answerFromPod<T>(
       errorText += line;
       return;
     }
-    // The plugin prints this warning itself, so that it appears once even with an older sidecar.
+    // The plugin has printed this warning already, and each retry in the pod would repeat it.
     if (line.endsWith(GOING_BACK_WARNING)) return;
     lastLine = line;
     context.printNote(line);

@@ -50,8 +50,7 @@ export async function checkBeforeStop(
   } catch (error) {
     if (!(error instanceof CommandFailure)) throw error;
     if (PREFIX_IS_USED.has(error.code)) return;
-    const update = `If the members have a sidecar from before version 0.3, update it first: kubectl metamaster restart ${metadata.name} ${objects.api.flags}`;
-    throw new Failure(error.message, `Nothing was changed. ${update}`, error);
+    throw new Failure(error.message, "Nothing was changed.", error);
   } finally {
     await deleteVolumeJobs(context, objects, metadata.name);
   }

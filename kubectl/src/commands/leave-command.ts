@@ -140,7 +140,7 @@ async function hasMemberStarted(
   }
 
   // Without a record, a plain StatefulSet either waits for its cutover, or was applied by hand
-  // after an adoption by version 0.2. Only the label on the first claim shows the latter.
+  // after the cluster's resource was deleted. Only the label on the first claim shows the latter.
   if (resource === undefined || !isPlain(set)) return true;
   // A master that is ready has opened its databases, so no member has locked them.
   if ((set.status?.readyReplicas ?? 0) > 0) return false;

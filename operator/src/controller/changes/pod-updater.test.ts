@@ -106,19 +106,6 @@ test("a new setting is done only when the member reports it", () => {
   expect(pendingReload(waiting as MetaMasterCluster, [memberOf(spec)])).toMatch(/doesn't answer/);
 });
 
-test.each([
-  ["Allow", undefined],
-  [
-    "Forbid",
-    "Waiting until m-0 uses restoreInPlace=Forbid. A sidecar of 0.1.0 needs `kubectl metamaster restart` for that.",
-  ],
-])("for a sidecar that doesn't know restoreInPlace, %s reports %j", (restoreInPlace, message) => {
-  const { restoreInPlace: _unknown, ...settings } = sidecarSettings(testCluster().spec);
-  const report = { role: "Primary", reason: "", epoch: 1, since: "", settings } as const;
-  const spec = { restoreInPlace };
-  expect(pendingReload(testCluster(spec), [memberOf(spec, { report })])).toBe(message);
-});
-
 test("a pod gets the zone of its node once", async () => {
   const patches: (V1ObjectMeta | undefined)[] = [];
   const patch = async (_pod: unknown, { metadata }: { metadata?: V1ObjectMeta }): Promise<void> =>

@@ -25,17 +25,10 @@ export function pendingReload(
       continue;
     }
 
-    // A sidecar of 0.1.0 doesn't know this setting, and keeps running after an operator's upgrade.
-    const used: Record<string, unknown> = { restoreInPlace: "Allow", ...report.settings };
     const missing = Object.entries(wanted)
-      .filter(([key, value]) => used[key] !== value)
+      .filter(([key, value]) => report.settings?.[key] !== value)
       .map(([key, value]) => `${key}=${value}`);
-    if (missing.length === 0) continue;
-
-    const isOld =
-      spec.restoreInPlace === "Forbid" && report.settings?.["restoreInPlace"] === undefined;
-    const remedy = isOld ? " A sidecar of 0.1.0 needs `kubectl metamaster restart` for that." : "";
-    return `Waiting until ${name} uses ${missing.join(", ")}.${remedy}`;
+    if (missing.length > 0) return `Waiting until ${name} uses ${missing.join(", ")}.`;
   }
   return undefined;
 }

@@ -6,8 +6,7 @@ import { MetaMasterError } from "../../base/errors.ts";
  */
 export interface UndoSettings {
   readonly gate: string;
-  /** Missing in a resource whose CustomResourceDefinition is that of 0.1.0. */
-  readonly restoreInPlace?: "Allow" | "Forbid";
+  readonly restoreInPlace: "Allow" | "Forbid";
 }
 
 /** Builds the error for an undo that is rejected before it has changed anything. */
@@ -28,7 +27,7 @@ export function undoRefusal({ gate, restoreInPlace }: UndoSettings): MetaMasterE
       "Start a new cluster from that slot or backup with `bootstrap.from`.",
     );
   }
-  if (restoreInPlace !== "Forbid") return undefined;
+  if (restoreInPlace === "Allow") return undefined;
   return undoRefused(
     "The restore in place is turned off for this cluster (`restoreInPlace: Forbid`, the default).",
     "If the master keeps all of its data in the data directory, set `restoreInPlace: Allow`. Without Kubernetes, then restart each member. If it manages data on other machines, an undo can destroy that data, so follow docs/guides/data-nodes.md.",
