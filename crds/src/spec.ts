@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { DEFAULTS } from "../../api/src/settings.ts";
 import { DATA_VOLUME, MEMBERS_MAX, SIDECAR_CONTAINER, WATCHDOG_CONTAINER } from "./constants.ts";
 import { backup } from "./spec/backup.ts";
 import { bootstrap } from "./spec/bootstrap.ts";
@@ -44,7 +45,7 @@ export const spec = z
     exclude,
     databases,
     volumeClaimTemplate,
-    durability: z.enum(["Async", "OnSync", "OnReply"]).default("OnReply").meta({
+    durability: z.enum(["Async", "OnSync", "OnReply"]).default(DEFAULTS.durability).meta({
       description:
         "durability determines what waits until the master's writes are durable; see barrier. With `OnReply` the sidecar holds back each reply until the writes before it are durable. Clients must connect through the Service `<name>-primary`, and the master's container must list its ports. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier.",
     }),
@@ -52,7 +53,7 @@ export const spec = z
     wal,
     checkpoint,
     retention,
-    restoreInPlace: z.enum(["Allow", "Forbid"]).default("Forbid").meta({
+    restoreInPlace: z.enum(["Allow", "Forbid"]).default(DEFAULTS.restoreInPlace).meta({
       description:
         "restoreInPlace determines whether the running cluster may be restored to an earlier state (an undo). With `Forbid` the members refuse an undo, but you can still copy the cluster or recover it from a backup. Set `Allow` only if the master manages no data that lives elsewhere, such as blocks on data nodes.",
     }),
@@ -73,7 +74,7 @@ export const spec = z
       description:
         "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. A volume that holds quarantined writes also stays. The data in the bucket always stays.",
     }),
-    gate: z.enum(["HoldStart", "HoldProcess", "RoleAware"]).default("HoldProcess").meta({
+    gate: z.enum(["HoldStart", "HoldProcess", "RoleAware"]).default(DEFAULTS.gate).meta({
       description:
         "gate determines how much of the master runs on a standby. With `HoldProcess` the master's container runs on every member, but its process starts only when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and no disruption budget can protect them. With `RoleAware` the master runs on every member, as a hot standby, and must itself react to changes of its member's role.",
     }),

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { DEFAULTS } from "../../../api/src/settings.ts";
 import { duration, rules, section } from "../field-types.ts";
 import { bucketUrl, notExpress, storeFields } from "./bucket.ts";
 import { backupAccount, drillAccount } from "./service-accounts.ts";
@@ -71,9 +72,9 @@ export const backup = z
     keep: section(
       "keep determines how many daily, weekly and monthly backups are kept. These periods are in UTC. Also kept are all named backups, all backups of the last hour, and one backup for each hour of the last day.",
       {
-        daily: keepCount("daily", "days", 7),
-        weekly: keepCount("weekly", "weeks", 4),
-        monthly: keepCount("monthly", "months", 12),
+        daily: keepCount("daily", "days", DEFAULTS.backup.keep.daily),
+        weekly: keepCount("weekly", "weeks", DEFAULTS.backup.keep.weekly),
+        monthly: keepCount("monthly", "months", DEFAULTS.backup.keep.monthly),
       },
     ),
     serviceAccount: backupAccount,

@@ -1,7 +1,7 @@
 import * as z from "zod";
 import { GOING_BACK_WARNING } from "../../../api/src/going-back.ts";
 import { rules, section } from "../field-types.ts";
-import { storeFields } from "./bucket.ts";
+import { CLOUD_SCHEMES, storeFields } from "./bucket.ts";
 
 /** The CEL expression that is true if any setting of a store is present. */
 const hasStoreField = Object.keys(storeFields)
@@ -29,7 +29,7 @@ export const bootstrap = section(
         url: z
           .string()
           .max(512)
-          .regex(/^(s3|gs|az):\/\/[!-~]+$/)
+          .regex(new RegExp(`^(${CLOUD_SCHEMES})://[!-~]+$`))
           .optional()
           .meta({
             description:

@@ -1,5 +1,9 @@
 import * as z from "zod";
+import { CLOUD_STORES } from "../../../api/src/stores.ts";
 import { rules, secretRef } from "../field-types.ts";
+
+/** The schemes of all cloud stores, as alternatives in a regular expression. */
+export const CLOUD_SCHEMES = Object.keys(CLOUD_STORES).join("|");
 
 /** The schema of the URL of a bucket and prefix in S3, Google Cloud Storage or Azure. */
 export const bucketUrl = z
@@ -45,7 +49,7 @@ export const storeFields = {
   originalUrl: z
     .string()
     .max(512)
-    .regex(/^(s3|gs|az|file):\/\/[!-~]+$/)
+    .regex(new RegExp(`^(${CLOUD_SCHEMES}|file)://[!-~]+$`))
     .optional()
     .meta({
       description:

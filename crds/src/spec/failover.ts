@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { DEFAULTS } from "../../../api/src/settings.ts";
 import { duration, label, rules, section } from "../field-types.ts";
 
 /** The schema of `spec.failover`. */
@@ -9,17 +10,17 @@ export const failover = section(
       "detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a failover after the loss of a node waits for leaseDuration.",
       "0s",
       "1m",
-    ).default("5s"),
+    ).default(DEFAULTS.failover.detection),
     leaseDuration: duration(
       "leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that reaches neither the API server nor the bucket stops its master after two thirds of this time.",
       "1s",
       "10m",
-    ).default("15s"),
+    ).default(DEFAULTS.failover.leaseDuration),
     restartGrace: duration(
       "restartGrace is how long the sidecar keeps restarting a failed master in place. If the master still fails after this time, another member takes over. A hot standby takes over without this wait.",
       "0s",
       "24h",
-    ).default("10s"),
+    ).default(DEFAULTS.failover.restartGrace),
   },
   rules(
     {
@@ -35,7 +36,7 @@ export const failover = section(
 
 /** The schema of `spec.barrier`. */
 export const barrier = section("barrier configures when a write counts as durable.", {
-  waitFor: z.enum(["Bucket", "Standby"]).default("Standby").meta({
+  waitFor: z.enum(["Bucket", "Standby"]).default(DEFAULTS.barrier.waitFor).meta({
     description:
       "waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. The successor then also gets the writes of `Async` within about 20 ms. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. While there is no successor on another node, `Standby` waits for the bucket too.",
   }),
@@ -66,13 +67,15 @@ export const health = z
         description:
           "tcp is an address (host:port) that the sidecar connects to. The sidecar closes its sending side, and the master must send a byte or close the connection.",
       }),
-    interval: duration("interval is the time between two checks.", "100ms", "10m").default("2s"),
+    interval: duration("interval is the time between two checks.", "100ms", "10m").default(
+      DEFAULTS.health.interval,
+    ),
     timeout: duration(
       "timeout is the time after which a check fails, not counting the master's waits for barriers.",
       "100ms",
       "10m",
-    ).default("2s"),
-    failureThreshold: z.int().min(1).max(100).default(3).meta({
+    ).default(DEFAULTS.health.timeout),
+    failureThreshold: z.int().min(1).max(100).default(DEFAULTS.health.failureThreshold).meta({
       description:
         "failureThreshold is the number of consecutive failures after which the master is unhealthy.",
     }),
@@ -80,7 +83,7 @@ export const health = z
       "startupTimeout is how long a starting master may go without passing a check or making progress. Any use of CPU or disk counts as progress. A restart that makes no progress at all can fail earlier, after failover.restartGrace.",
       "1s",
       "24h",
-    ).default("2m"),
+    ).default(DEFAULTS.health.startupTimeout),
   })
   .optional()
   .meta({
@@ -98,12 +101,12 @@ export const stop = section("stop configures a graceful stop of a member.", {
     "grace is the time that the master has to exit after SIGTERM before it is killed.",
     "0s",
     "24h",
-  ).default("30s"),
+  ).default(DEFAULTS.stop.grace),
   shipTimeout: duration(
     "shipTimeout is how long the sidecar's final uploads, after the master has exited, may stall before it gives up.",
     "0s",
     "24h",
-  ).default("30s"),
+  ).default(DEFAULTS.stop.shipTimeout),
 });
 
 /** The schema of `spec.switchover`. */

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { DEFAULTS } from "../../../api/src/settings.ts";
 import { opaque, rules, secretRef, section } from "../field-types.ts";
 
 const variable = z
@@ -53,7 +54,7 @@ export const sidecar = section("sidecar configures the container that replicates
 /** The schema of `spec.logging`. */
 export const logging = z
   .object({
-    level: z.enum(["Debug", "Info", "Warn", "Error"]).default("Info").meta({
+    level: z.enum(["Debug", "Info", "Warn", "Error"]).default(DEFAULTS.logging.level).meta({
       description: "level is the lowest level that the sidecar logs.",
     }),
   })

@@ -1,4 +1,5 @@
 import { stringify } from "yaml";
+import { RELOADED_SETTINGS } from "../../../api/src/settings.ts";
 import {
   HTTP_PORT,
   LOCAL_HTTP_PORT,
@@ -77,17 +78,13 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
 
 /** Returns the values of the spec that a running sidecar reloads, by the names of its settings. */
 export function sidecarSettings(spec: Spec): Readonly<Record<string, string | number>> {
-  const { wal, checkpoint, retention } = spec;
-  return {
-    "wal.maxDelay": wal.maxDelay,
-    "wal.maxRetained": wal.maxRetained,
-    "checkpoint.interval": checkpoint.interval,
-    "checkpoint.walBytes": checkpoint.walBytes,
-    "retention.snapshots": retention.snapshots,
-    "retention.window": retention.window,
-    "retention.gracePeriod": retention.gracePeriod,
-    restoreInPlace: spec.restoreInPlace,
-    "failover.restartGrace": spec.failover.restartGrace,
-    "logging.level": spec.logging.level,
-  };
+  return Object.fromEntries(RELOADED_SETTINGS.map((name) => [name, valueAt(spec, name)]));
+}
+
+/** Returns the text or number at a path such as `wal.maxDelay`. Throws if the spec has none. */
+function valueAt(spec: Spec, path: string): string | number {
+  let value: unknown = spec;
+  for (const key of path.split(".")) value = Reflect.get(Object(value), key);
+  if (typeof value === "string" || typeof value === "number") return value;
+  throw new TypeError(`The setting ${path} is reloaded, but the spec has no value for it`);
 }

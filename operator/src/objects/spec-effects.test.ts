@@ -5,10 +5,7 @@ import { join } from "node:path";
 import { openApiSchema } from "../../../crds/src/crd.ts";
 import { effectOf, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Structural } from "../../../crds/src/structural-schema.ts";
-import {
-  RELOADED_SETTINGS,
-  readSettings,
-} from "../../../sidecar/src/runtime/config/settings-file.ts";
+import { readSettings } from "../../../sidecar/src/runtime/config/settings-file.ts";
 import { testCluster } from "../testing/test-cluster.ts";
 import { inputsDigestOf, sourceOf } from "./rendering.ts";
 import { sidecarSettings } from "./sidecar-config.ts";
@@ -82,7 +79,6 @@ test.each([
   ],
 ])("the sidecar reloads the %s value of each setting", async (_what, spec) => {
   const values = sidecarSettings(testCluster(spec).spec);
-  expect(Object.keys(values)).toEqual(RELOADED_SETTINGS);
   const folder = mkdtempSync(join(tmpdir(), "metamaster-settings-"));
   try {
     writeFileSync(join(folder, "file"), JSON.stringify(values));

@@ -75,6 +75,18 @@ describe("storeError", () => {
     expect(error.hint).toContain(hint);
   });
 
+  test.each([
+    ["s3://b/p/", /s3:PutObject.*x-amz-server-side-encryption/],
+    ["gs://b/p/", /storage\.objects\.create/],
+    ["az://a.blob.core.windows.net/c/p/", /Storage Blob Data Contributor/],
+    ["other://b/p/", /credentials/],
+  ])("denied access to %s gets no advice that is meant for another store", (url, advice) => {
+    const failure = { status: 403, code: "AccessDenied", message: "" };
+    const { hint = "" } = storeError(failure, { url, operation: "putIfAbsent" });
+    expect(hint).toMatch(advice);
+    expect(/s3:|x-amz/.test(hint)).toBe(url.startsWith("s3:"));
+  });
+
   test("redact removes tokens, signatures and the user part of URLs", () => {
     const text = redact(
       'GET http://u:pw1@h/?X-Amz-Signature=sig2&X-Amz-Security-Token=tok3 Bearer tok4 {"access_token":"tok5"} secret=six',

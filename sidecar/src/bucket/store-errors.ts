@@ -3,6 +3,7 @@
  * error of a client or of Node to a status, a code and a message. `storeError` then chooses our
  * error code, which decides whether the call is retried, and a hint for the user.
  */
+import { cloudSchemeOf, type CloudScheme } from "../../../api/src/stores.ts";
 import { MetaMasterError, messageOf, type ErrorCode } from "../base/errors.ts";
 import { bucketError, type ErrorContext, type Operation } from "./bucket-errors.ts";
 
@@ -93,7 +94,7 @@ const AZURE_READER = "in a SAS, or the role Storage Blob Data Reader";
 const AZURE_WRITER = "in a SAS, or the role Storage Blob Data Contributor";
 
 /** The permissions that each operation needs in each store, for the hint after denied access. */
-const permissions: Readonly<Record<"s3" | "gs" | "az", Readonly<Record<Operation, string>>>> = {
+const permissions: Readonly<Record<CloudScheme, Readonly<Record<Operation, string>>>> = {
   s3: {
     putIfAbsent: "s3:PutObject",
     put: "s3:PutObject and s3:AbortMultipartUpload",
@@ -334,10 +335,12 @@ function isTransient(status: number, code: string): boolean {
 
 /** Returns `BucketAccessDenied` with a hint that lists the permissions that the operation needs. */
 function classifyDenial(code: string, context: ErrorContext): Classification {
-  const scheme = (["gs", "az"] as const).find((each) => context.url.startsWith(each)) ?? "s3";
+  const scheme = cloudSchemeOf(context.url);
+  if (scheme === undefined) return ["BucketAccessDenied"];
+
   const needs = `The operation needs the permission ${permissions[scheme][context.operation]}.`;
   // This code points to a policy, because S3 has other codes for an unknown key or a wrong secret.
-  if (code === "AccessDenied" && context.operation.startsWith("put")) {
+  if (scheme === "s3" && code === "AccessDenied" && context.operation.startsWith("put")) {
     return [
       "BucketAccessDenied",
       `Check the policies of the credentials and of the bucket. ${needs} No policy may require the header x-amz-server-side-encryption: use the bucket's default encryption instead.`,

@@ -2,8 +2,8 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { RELOADED_SETTINGS } from "../../../../api/src/settings.ts";
 import { loadConfig, reloadSettings, type LoadedConfig } from "../config/load-config.ts";
-import { RELOADED_SETTINGS } from "../config/settings-file.ts";
 import { podTopology } from "../pod/pod-topology.ts";
 import { layerConfigOf } from "./layer-config.ts";
 

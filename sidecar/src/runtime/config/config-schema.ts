@@ -1,4 +1,6 @@
 import * as z from "zod";
+import { DEFAULTS } from "../../../../api/src/settings.ts";
+import { CLOUD_STORES, cloudSchemeOf } from "../../../../api/src/stores.ts";
 import { leaseMsMax } from "../../member/election/lease-times.ts";
 import { parseAddress, parseListenAddress, type Address } from "./address.ts";
 import { isBackupSelector } from "../../bucket/backup-name.ts";
@@ -48,6 +50,12 @@ const webUrl = (description: string) =>
     (value) => URL.canParse(value) && /^https?:$/.test(new URL(value).protocol),
   );
 
+/** Returns whether `value` is a URL with the scheme of a cloud store or of a folder. */
+function hasKnownScheme(value: string): boolean {
+  const protocol = URL.parse(value)?.protocol ?? "";
+  return protocol === "file:" || cloudSchemeOf(protocol) !== undefined;
+}
+
 /**
  * Declares a setting that holds a bucket's URL. It checks only the scheme, and leaves the rest to
  * `bucketUrlFault`, which can explain the mistake.
@@ -55,8 +63,8 @@ const webUrl = (description: string) =>
 const bucketUrl = (description: string) =>
   text(
     description,
-    "s3://bucket/prefix, gs://bucket/prefix, az://account.blob.core.windows.net/container/prefix or file:///absolute/path",
-    (value) => URL.canParse(value) && /^(s3|gs|az|file):$/.test(new URL(value).protocol),
+    `${Object.values(CLOUD_STORES).join(", ")} or file:///absolute/path`,
+    hasKnownScheme,
   );
 
 const bucket = z.strictObject({
@@ -161,9 +169,9 @@ const backup = z
     }),
     keep: z
       .strictObject({
-        daily: periods("days", 7),
-        weekly: periods("weeks", 4),
-        monthly: periods("months", 12),
+        daily: periods("days", DEFAULTS.backup.keep.daily),
+        weekly: periods("weeks", DEFAULTS.backup.keep.weekly),
+        monthly: periods("months", DEFAULTS.backup.keep.monthly),
       })
       .prefault({}),
   })
@@ -203,7 +211,9 @@ const health = z.strictObject({
     (value) => parseAddress(value, 1),
   ).optional(),
   interval: advanced(
-    duration("Time between health checks.", { min: 100, max: 10 * MINUTE }).prefault("2s"),
+    duration("Time between health checks.", { min: 100, max: 10 * MINUTE }).prefault(
+      DEFAULTS.health.interval,
+    ),
   ),
   timeout: advanced(
     duration(
@@ -212,13 +222,13 @@ const health = z.strictObject({
         min: 100,
         max: 10 * MINUTE,
       },
-    ).prefault("2s"),
+    ).prefault(DEFAULTS.health.timeout),
   ),
   failureThreshold: advanced(
     integer("Number of health checks that must fail in a row before the master counts as failed.", {
       min: 1,
       max: 100,
-    }).prefault(3),
+    }).prefault(DEFAULTS.health.failureThreshold),
   ),
   startupTimeout: advanced(
     duration(
@@ -227,7 +237,7 @@ const health = z.strictObject({
         min: SECOND,
         max: DAY,
       },
-    ).prefault("2m"),
+    ).prefault(DEFAULTS.health.startupTimeout),
   ),
 });
 
@@ -305,7 +315,7 @@ export const configSchema = z.strictObject({
   durability: choice(
     "How acknowledged writes are protected. `OnReply` holds back the master's replies until its writes are durable, and needs `proxy`. `OnSync` makes each `fsync` of the master wait until its writes are durable. With `Async`, a failover can lose the last writes, unless the master calls the barrier itself.",
     ["Async", "OnSync", "OnReply"],
-  ).prefault("OnReply"),
+  ).prefault(DEFAULTS.durability),
   proxy: z
     .array(
       z.strictObject({
@@ -332,7 +342,7 @@ export const configSchema = z.strictObject({
     choice(
       "Which members run the master. With `RoleAware`, all do (hot standby). With the other values, only the primary does. In a standby's pod, `HoldStart` keeps the master's container from starting, while `HoldProcess` starts the container and makes its process wait.",
       ["HoldStart", "HoldProcess", "RoleAware"],
-    ).prefault("HoldProcess"),
+    ).prefault(DEFAULTS.gate),
   ),
   probes: operatorOnly(probes),
   settingsFile: operatorOnly(
@@ -354,27 +364,29 @@ export const configSchema = z.strictObject({
           min: 1,
           max: MINUTE,
         },
-      ).prefault("500ms"),
+      ).prefault(DEFAULTS.wal.maxDelay),
       maxRetained: advanced(
         size(
           "Limit on the disk space for files that RocksDB has deleted but that are not uploaded yet. Above it, the primary stops keeping these files, and uploads their data in a checkpoint instead.",
           {
             min: 16 * MIB,
           },
-        ).prefault("8GiB"),
+        ).prefault(DEFAULTS.wal.maxRetained),
       ),
     })
     .prefault({}),
   checkpoint: z
     .strictObject({
       interval: advanced(
-        duration("Time between checkpoints.", { min: SECOND, max: DAY }).prefault("5m"),
+        duration("Time between checkpoints.", { min: SECOND, max: DAY }).prefault(
+          DEFAULTS.checkpoint.interval,
+        ),
       ),
       walBytes: advanced(
         size(
           "Amount of uploaded WAL that triggers a checkpoint before `checkpoint.interval` has passed.",
           { min: MIB },
-        ).prefault("256MiB"),
+        ).prefault(DEFAULTS.checkpoint.walBytes),
       ),
     })
     .prefault({}),
@@ -384,17 +396,17 @@ export const configSchema = z.strictObject({
         integer("Minimum number of snapshots to keep in the bucket.", {
           min: 1,
           max: 1000,
-        }).prefault(3),
+        }).prefault(DEFAULTS.retention.snapshots),
       ),
       window: duration(
         "How long the log is kept. You can restore any point in time within this window.",
         { min: 0 },
-      ).prefault("24h"),
+      ).prefault(DEFAULTS.retention.window),
       gracePeriod: advanced(
         duration("Time between marking an object in the bucket as unused and deleting it.", {
           min: SECOND,
           max: 30 * DAY,
-        }).prefault("1h"),
+        }).prefault(DEFAULTS.retention.gracePeriod),
       ),
     })
     .prefault({}),
@@ -402,7 +414,7 @@ export const configSchema = z.strictObject({
     choice(
       "Whether an undo (`restore --in-place`) is allowed. Set `Allow` on all members, but only if the master has no [data nodes](../guides/data-nodes.md).",
       ["Allow", "Forbid"],
-    ).prefault("Forbid"),
+    ).prefault(DEFAULTS.restoreInPlace),
   ),
   election: election.prefault({}),
   barrier: z
@@ -410,7 +422,7 @@ export const configSchema = z.strictObject({
       waitFor: choice(
         "When a write counts as durable. With `Bucket`, it must be in the bucket. With `Standby`, it is enough that both the primary and its successor have synced it to their disks. The successor then also gets the writes of `Async` within about 20 ms. While there is no successor on another machine, `Standby` waits for the bucket too.",
         ["Bucket", "Standby"],
-      ).prefault("Standby"),
+      ).prefault(DEFAULTS.barrier.waitFor),
     })
     .prefault({}),
   peer: z
@@ -441,16 +453,16 @@ export const configSchema = z.strictObject({
       leaseDuration: duration(
         "A standby takes over if the primary has not renewed its lease for this long. If the two members have different values, the longer one applies.",
         { min: SECOND, max: leaseMsMax },
-      ).prefault("15s"),
+      ).prefault(DEFAULTS.failover.leaseDuration),
       detection: duration(
         "The successor takes over if it gets no ping from the primary for this long. With `0s`, there is no successor.",
         { min: 0, max: MINUTE },
-      ).prefault("5s"),
+      ).prefault(DEFAULTS.failover.detection),
       restartGrace: advanced(
         duration(
           "How long the primary keeps restarting a failed master in place. After that, another member takes over. A hot standby takes over without this wait.",
           { min: 0, max: DAY },
-        ).prefault("10s"),
+        ).prefault(DEFAULTS.failover.restartGrace),
       ),
     })
     .prefault({}),
@@ -461,7 +473,7 @@ export const configSchema = z.strictObject({
         duration("Time that the master has to exit after SIGTERM, before it gets SIGKILL.", {
           min: 0,
           max: DAY,
-        }).prefault("30s"),
+        }).prefault(DEFAULTS.stop.grace),
       ),
       shipTimeout: advanced(
         duration(
@@ -470,7 +482,7 @@ export const configSchema = z.strictObject({
             min: 0,
             max: DAY,
           },
-        ).prefault("30s"),
+        ).prefault(DEFAULTS.stop.shipTimeout),
       ),
     })
     .prefault({}),
@@ -496,7 +508,7 @@ export const configSchema = z.strictObject({
   logging: z
     .strictObject({
       level: choice("Lowest level that is logged.", ["Debug", "Info", "Warn", "Error"]).prefault(
-        "Info",
+        DEFAULTS.logging.level,
       ),
       format: advanced(
         choice(

@@ -4,6 +4,7 @@
  * been none and the default could destroy data, a cautious value applies instead.
  */
 import { readFile } from "node:fs/promises";
+import { RELOADED_SETTINGS } from "../../../../api/src/settings.ts";
 import { messageOf } from "../../base/errors.ts";
 import { isObject } from "../../base/text/json.ts";
 import { configSchema } from "./config-schema.ts";
@@ -11,30 +12,13 @@ import { applyOverrides, type Override } from "./overrides.ts";
 import { explainIssue } from "./config-issues.ts";
 
 /**
- * The settings that can change while a member runs. No valid value of them stops a member, so all
- * members may get a change at once.
- */
-export const RELOADED_SETTINGS = [
-  "wal.maxDelay",
-  "wal.maxRetained",
-  "checkpoint.interval",
-  "checkpoint.walBytes",
-  "retention.snapshots",
-  "retention.window",
-  "retention.gracePeriod",
-  "restoreInPlace",
-  "failover.restartGrace",
-  "logging.level",
-] as const;
-
-/**
  * The override while the retention settings are unknown. With the defaults, garbage collection
  * could delete what the user wants to keep.
  */
 const KEEP_EVERYTHING = { path: ["retention", "window"], value: "3650d" };
 /**
- * The override until the file has a valid `restoreInPlace`. The default would allow what the owner
- * may have forbidden.
+ * The override until the file has a valid `restoreInPlace`, so that no other source can allow what
+ * the owner may have forbidden.
  */
 const FORBID_UNDO = { path: ["restoreInPlace"], value: "Forbid" };
 
