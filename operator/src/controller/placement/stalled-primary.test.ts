@@ -33,8 +33,15 @@ const placed = (ordinal: number, changes: Partial<Member>): Partial<Member> => (
 const durable = { acknowledgedWrites: { durable: true, reason: "OnSync" } };
 const primary = (report: Report = {}): Member =>
   member(0, "Primary", { ...durable, ...report }, placed(0, {}));
+const putWorks = { trialPut: { isOk: true, secondsAgo: 1 } };
+const putFails = { trialPut: { isOk: false, secondsAgo: 1 } };
 const standby = (report: Report = {}, changes: Partial<Member> = {}, ordinal = 1): Member =>
-  member(ordinal, "Standby", { logReadSecondsAgo: 0.5, ...report }, placed(ordinal, changes));
+  member(
+    ordinal,
+    "Standby",
+    { logReadSecondsAgo: 0.5, trialPut: { isOk: true, secondsAgo: 0.5 }, ...report },
+    placed(ordinal, changes),
+  );
 const silent = (changes: Partial<Member> = {}): Member =>
   testMember(0, "Unknown", placed(0, { maybePrimary: true, ...changes }));
 const silentStandby = testMember(1, "Unknown", placed(1, { maybeStandby: true }));
@@ -237,8 +244,9 @@ test("failures of a path that flaps add up, and pauses of a master don't", () =>
   expect(flaps(symptoms.NotAccepting[0]())).toBeUndefined();
 });
 
-const reading = (logReadSecondsAgo: number): Member[] =>
-  symptoms.NoBucket[0]({ logReadSecondsAgo });
+/** The standby's last read and its last PUT request have succeeded this long ago. */
+const reading = (secondsAgo: number): Member[] =>
+  symptoms.NoBucket[0]({ logReadSecondsAgo: secondsAgo, trialPut: { isOk: true, secondsAgo } });
 
 test("outages of the whole bucket change nothing, although the standby notices late", () => {
   const begins = [1, 2, 3, 4, 5, 6].map((seconds): Period => [1, reading(seconds)]);
@@ -270,17 +278,15 @@ test("a start without the bucket gets as long as it has run", () => {
   expect(run(periods, { durability: "OnSync" })).toEqual(["101 DeletePod meta-0"]);
 });
 
-const putWorks = { trialPut: { isOk: true, secondsAgo: 1 } };
-const putFails = { trialPut: { isOk: false, secondsAgo: 1 } };
-
 test.each<[string, Report[], boolean]>([
   ["succeeds", [putWorks], true],
   ["fails", [putFails], false],
   ["fails on all standbys", [putFails, putFails], false],
   ["fails on one of two standbys", [putFails, putWorks], true],
-  ["fails, beside a standby of version 0.1", [putFails, {}], false],
+  ["fails, beside a standby that makes none", [putFails, { trialPut: {} }], false],
   ["succeeds, beside a standby that makes none", [{ trialPut: {} }, putWorks], true],
   ["was not made", [{ trialPut: {} }], false],
+  ["is missing from the report", [{ trialPut: undefined }], false],
   ["is from before the failure", [{ trialPut: { isOk: true, secondsAgo: 100 } }], false],
 ])("a primary without the bucket, if the trial put %s", (_what, reports, isReplaced) => {
   const members = [primary(noBucket), ...reports.map((one, at) => standby(one, {}, at + 1))];

@@ -173,11 +173,15 @@ function chooseStep(stall: Stall, seconds: number, facts: StallFacts): StallStep
   return { timer, action: replacementAction(stall, state) };
 }
 
-/** Returns whether the witness has reached the bucket since the primary's symptom last began. */
+/**
+ * Returns whether the witness has reached the bucket since the primary's symptom last began. If the
+ * primary can't reach the bucket, only a trial PUT request counts, because reads may still work.
+ */
 function hasWitnessReachedBucket({ witness, timer }: Stall, nowMs: number): boolean {
-  // A sidecar of version 0.1 tries no PUT request, so its last read counts instead.
-  const trial = timer.symptom === "NoBucket" ? witness.report?.trialPut : undefined;
-  const secondsAgo = trial ? (trial.secondsAgo ?? Infinity) : secondsSinceLogRead(witness);
+  const secondsAgo =
+    timer.symptom === "NoBucket"
+      ? (witness.report?.trialPut?.secondsAgo ?? Infinity)
+      : secondsSinceLogRead(witness);
   return secondsAgo * 1000 < nowMs - timer.sinceMs;
 }
 
@@ -265,7 +269,7 @@ function isThirdObserver(primary: Member, { members, operatorNode }: StallFacts)
 /**
  * Returns a healthy standby that reads the log and could replace the primary, preferably the
  * requested one, or undefined. With `needsPut`, its trial PUT request must have succeeded, unless
- * no standby has tried one.
+ * no standby has tried one yet.
  */
 function witnessOf(
   { cluster, members, requested }: StallFacts,
@@ -274,7 +278,7 @@ function witnessOf(
   const fit = members.filter(
     (one) => canTakeOver(one) && !one.hasError && hasReadLogRecently(one, cluster),
   );
-  // One member's PUT request says more than the reads of members that try no PUT.
+  // One member's PUT request says more than the reads of members that have not tried one.
   const isTried = needsPut && fit.some(({ report }) => report?.trialPut?.isOk !== undefined);
   const all = fit.filter(({ report }) => !isTried || report?.trialPut?.isOk === true);
   return (
