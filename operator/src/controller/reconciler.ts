@@ -1,4 +1,4 @@
-import type { V1StatefulSet } from "@kubernetes/client-node";
+import type { V1Service, V1StatefulSet } from "@kubernetes/client-node";
 import {
   CANARY_ANNOTATION,
   UNFINISHED_ANNOTATION,
@@ -99,7 +99,11 @@ export interface ReconcilerDeps {
   readonly logger: Logger;
 }
 
-/** What the operator remembers of a cluster between two reconciliations. */
+/**
+ * What the operator remembers of a cluster between two reconciliations. A restart forgets it, so it
+ * holds only timers, backoffs and results that can be found again. Whatever must not happen twice
+ * is recorded in the status.
+ */
 interface Memory {
   readonly lag: ReplicationLag;
   readonly nodes: NodeCheck;
@@ -125,6 +129,9 @@ interface Memory {
 /** What a reconciliation has found out. The rest of the state is read when the status is written. */
 type ObservedState = Omit<ClusterState, "nowMs" | "service" | "slices">;
 
+/** The parts of the status that report on the operator's Jobs. */
+type Runs = NonNullable<ClusterState["runs"]>;
+
 /** The inputs of one reconciliation. */
 interface Context {
   readonly cluster: MetaMasterCluster;
@@ -133,11 +140,22 @@ interface Context {
   readonly memory: Memory;
 }
 
+/** What a reconciliation has decided for a valid spec, before it changes any object. */
+interface Plan {
+  readonly change: SafeChange;
+  readonly next: Action;
+  /** The unproven pod template, if new pods should get it. */
+  readonly canary: Rendering | undefined;
+  /** Why the switchover of the spec has failed. */
+  readonly switchoverError: string | undefined;
+}
+
 /**
- * Brings a cluster one step closer to its spec with each call. A reconciliation asks the members
- * for their reports, chooses one `Action`, applies the Kubernetes objects, carries out the action,
- * and writes the status. The functions that choose an action only return it, and this class carries
- * it out.
+ * Brings a cluster one step closer to its spec with each call. `#reconcileSpec` lists the steps.
+ *
+ * Whatever can interrupt a member, such as a switchover or the deletion of a pod, is an `Action`,
+ * and a reconciliation carries out at most one. The steps for volumes, running pods, the
+ * initialization and backups interrupt no member, so they run beside that action.
  */
 export class Reconciler {
   readonly #config: ReconcilerConfig;
@@ -157,7 +175,7 @@ export class Reconciler {
    * reconciliation, or undefined if none is needed before something changes.
    */
   async reconcile(key: string): Promise<number | undefined> {
-    const { store, readReport } = this.#deps;
+    const { store } = this.#deps;
     const [namespace = "", name = ""] = key.split("/");
     const current = store.get("MetaMasterCluster", name, namespace);
     if (current === undefined) {
@@ -174,17 +192,7 @@ export class Reconciler {
     const memory = this.#memories.get(key) ?? this.#createMemory(cluster);
     this.#memories.set(key, memory);
 
-    const observed = await observeMembers(cluster, {
-      pods: store.listOf("Pod", cluster),
-      slices: store.listOf("EndpointSlice", cluster),
-      claims: store.listOf("PersistentVolumeClaim", cluster),
-      nodeNamed: (node) => store.get("Node", node),
-      lag: memory.lag,
-      readReport,
-    });
-    const members = await memory.nodes.examine(observed);
-    this.#deps.reach.observe(members);
-
+    const members = await this.#observe(cluster, memory);
     const set = store.get("StatefulSet", name, namespace);
     const context: Context = { cluster, members, set, memory };
     try {
@@ -232,6 +240,22 @@ export class Reconciler {
     };
   }
 
+  /** Returns the cluster's members, with their sidecars' reports and the state of their nodes. */
+  async #observe(cluster: MetaMasterCluster, memory: Memory): Promise<Member[]> {
+    const { store, readReport, reach } = this.#deps;
+    const observed = await observeMembers(cluster, {
+      pods: store.listOf("Pod", cluster),
+      slices: store.listOf("EndpointSlice", cluster),
+      claims: store.listOf("PersistentVolumeClaim", cluster),
+      nodeNamed: (node) => store.get("Node", node),
+      lag: memory.lag,
+      readReport,
+    });
+    const members = await memory.nodes.examine(observed);
+    reach.observe(members);
+    return members;
+  }
+
   /**
    * Advances the preflight checks of a cluster that waits to replace a StatefulSet, and reports
    * their result. Returns the milliseconds until the next reconciliation.
@@ -254,69 +278,52 @@ export class Reconciler {
    */
   async #reconcileSpec(context: Context): Promise<number | undefined> {
     const { cluster, members, set, memory } = context;
-    const { applyBackoff, switchovers } = memory;
-    const { hasCertificate, image, pullSecrets } = this.#config;
-    const candidate = (): Rendering => render(cluster, image, pullSecrets);
+    const { image } = this.#config;
     if (await memory.volumes.replacer.finish(set)) return this.#config.busyMs;
 
     const services = this.#deps.store.userServices(namespaceOf(cluster));
-    const invalid =
-      specError(cluster, hasCertificate) ??
-      closedProxyError(cluster.spec, members, services) ??
-      lostTemplateError(context, candidate);
-    if (invalid !== undefined) {
-      applyBackoff.reset();
-      return await this.#maintain(context, invalid);
-    }
-    const request = `${cluster.metadata.generation ?? ""} ${restartedAt(cluster.metadata) ?? ""}`;
-    const rejection = applyBackoff.rejectionOf(request);
-    if (rejection !== undefined) return await this.#maintain(context, rejection);
+    const specProblem = this.#validate(context, services);
+    if (specProblem !== undefined) return await this.#maintain(context, specProblem);
 
     await this.#addFinalizer(cluster);
     if (isLeaveGivenUp(cluster)) await this.#forgetLeave(cluster);
-    const switchoverError = requestedSwitchoverError(memory.attempts, context);
-    const change = safeChange(context, candidate(), this.#deps.clock.wallMs());
-    const goal = set && {
-      ...goalOf(cluster, set, change),
-      replicas: memory.founding.allowedReplicas(context, change.replicas),
-      volumes: memory.volumes.goalOf(context),
-    };
-    // After a failed switchover, the next step is chosen only once the status records the error.
-    const next =
-      goal === undefined || switchoverError !== undefined
-        ? nothing
-        : await this.#chooseAction(context, goal, withCandidate(context, change));
-    const canary = goal && offeredCanary(context, change, goal, next);
+
+    const plan = await this.#plan(context);
+    const { change, next, switchoverError } = plan;
 
     let changed: boolean;
     try {
-      changed = await this.#apply(context, next, change, canary);
+      changed = await this.#apply(context, plan);
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
-      applyBackoff.recordRejection(request, error.message);
+      memory.applyBackoff.recordRejection(requestOf(cluster), error.message);
       return await this.#maintain(context, error.message);
     }
-    applyBackoff.reset();
+    memory.applyBackoff.reset();
 
-    const { action, shown } = switchovers.pace(next, presumedPrimary(members));
+    const { action, shown } = memory.switchovers.pace(next, presumedPrimary(members));
     // If an object has just changed, the action may be outdated, so the next reconciliation chooses
     // again.
     if (!changed || action.type === "SetReplicas") await this.#act(context, action, shown);
-    const resize = await memory.volumes.update(context, !changed);
 
-    await this.#updateStatus(memory, {
+    const resize = await memory.volumes.update(context, !changed);
+    const podErrors = await this.#updatePods(context);
+    const rebalance =
+      next.type === "Nothing"
+        ? await this.#placement.propose(context, memory.replacements)
+        : undefined;
+    const runs = await this.#reconcileFoundingAndBackups(context);
+
+    await this.#writeStatus(memory, {
       cluster,
       members,
       action: shown,
       replicas: cluster.spec.replicas,
-      podCreationError: await memory.podCreation.checkMissingPods(set, members),
-      podUpdateError: await memory.pods.update(members, set),
+      ...podErrors,
       resize,
+      rebalance,
+      runs,
       switchoverError,
-      rebalance:
-        next.type === "Nothing"
-          ? await this.#placement.propose(context, memory.replacements)
-          : undefined,
       rollout: change,
       serviceProblem: serviceProblem(cluster.spec, members, services),
       portProblem: change.ports.problem,
@@ -324,6 +331,47 @@ export class Reconciler {
     });
 
     return this.#requeueAfterSpecMs(context, changed || action.type !== "Nothing", resize);
+  }
+
+  /**
+   * Returns why the spec can't be applied, or undefined if it can. Either the spec is invalid,
+   * which clears the backoff, or the API server has rejected it and the next attempt is not due.
+   */
+  #validate(context: Context, services: readonly V1Service[]): string | undefined {
+    const { cluster, members, memory } = context;
+    const invalid =
+      specError(cluster, this.#config.hasCertificate) ??
+      closedProxyError(cluster.spec, members, services) ??
+      lostTemplateError(context, () => this.#render(cluster));
+    if (invalid === undefined) return memory.applyBackoff.rejectionOf(requestOf(cluster));
+
+    memory.applyBackoff.reset();
+    return invalid;
+  }
+
+  /** Builds the pod template that the spec asks for. */
+  #render(cluster: MetaMasterCluster): Rendering {
+    return render(cluster, this.#config.image, this.#config.pullSecrets);
+  }
+
+  /** Decides which parts of a valid spec are safe to apply now, and chooses the next action. */
+  async #plan(context: Context): Promise<Plan> {
+    const { cluster, set, memory } = context;
+    const switchoverError = requestedSwitchoverError(memory.attempts, context);
+    const change = safeChange(context, this.#render(cluster), this.#deps.clock.wallMs());
+    const goal = set && {
+      ...goalOf(cluster, set, change),
+      replicas: memory.founding.allowedReplicas(context, change.replicas),
+      volumes: memory.volumes.goalOf(context),
+    };
+
+    // After a failed switchover, the next step is chosen only once the status records the error.
+    const next =
+      goal === undefined || switchoverError !== undefined
+        ? nothing
+        : await this.#chooseAction(context, goal, withCandidate(context, change));
+    const canary = goal && offeredCanary(context, change, goal, next);
+    return { change, next, canary, switchoverError };
   }
 
   /**
@@ -354,15 +402,19 @@ export class Reconciler {
     const next = await this.#chooseAction(context, maintenanceGoalOf(cluster, set, members));
     const { action, shown } = memory.switchovers.pace(next, presumedPrimary(members));
     await this.#act(context, action, shown);
-    await memory.volumes.updateMarks(context, undefined);
 
-    await this.#updateStatus(memory, {
+    await memory.volumes.updateMarks(context, undefined);
+    const podCreationError = await memory.podCreation.checkMissingPods(set, members);
+    const runs = await this.#reconcileFoundingAndBackups(context);
+
+    await this.#writeStatus(memory, {
       cluster,
       members,
       action: shown,
       replicas: set?.spec?.replicas ?? cluster.spec.replicas,
       specProblem,
-      podCreationError: await memory.podCreation.checkMissingPods(set, members),
+      podCreationError,
+      runs,
     });
 
     // Always check again, because the cause may disappear without a change to this cluster. For
@@ -439,12 +491,7 @@ export class Reconciler {
    * `SetReplicas`. Throws a `RejectedError` if the API server rejects an object, or before any
    * write if one of the cluster's names is someone else's.
    */
-  async #apply(
-    context: Context,
-    next: Action,
-    change: SafeChange,
-    canary: Rendering | undefined,
-  ): Promise<boolean> {
+  async #apply(context: Context, { next, change, canary }: Plan): Promise<boolean> {
     const { members, set, memory } = context;
     const { image, clusterWide } = this.#config;
     const { cluster } = change.ports;
@@ -601,21 +648,34 @@ export class Reconciler {
   }
 
   /**
-   * Reconciles the cluster's initialization and its backups, and then writes the status. Both wait
-   * for the operator's own StatefulSet, which shows that the cluster's names are no one else's.
+   * Finds out why a pod is missing, and gives the running pods their current settings, labels and
+   * annotations. Returns what prevents either, for the status.
    */
-  async #updateStatus(memory: Memory, state: ObservedState): Promise<void> {
-    const { cluster } = state;
+  async #updatePods({
+    members,
+    set,
+    memory,
+  }: Context): Promise<Pick<ClusterState, "podCreationError" | "podUpdateError">> {
+    const podCreationError = await memory.podCreation.checkMissingPods(set, members);
+    const podUpdateError = await memory.pods.update(members, set);
+    return { podCreationError, podUpdateError };
+  }
+
+  /**
+   * Decides whether the members may initialize the cluster, and then maintains its backups and
+   * drills. Returns their new status. Both wait for the operator's own StatefulSet, which shows
+   * that the cluster's names are no one else's.
+   */
+  async #reconcileFoundingAndBackups({ cluster, members, memory }: Context): Promise<Runs> {
     const set = this.#deps.store.get("StatefulSet", cluster.metadata.name, namespaceOf(cluster));
     if (set === undefined) {
       const { founding, backup, drill } = cluster.status ?? {};
-      return await this.#writeStatus(memory, { ...state, runs: { founding, backup, drill } });
+      return { founding, backup, drill };
     }
 
-    const founding = await memory.founding.reconcile(state);
-    const forJobs = { ...state, cluster: withPullSecrets(cluster, this.#config.pullSecrets) };
-    const runs = { ...(await memory.backups.reconcile(forJobs, founding)), founding };
-    await this.#writeStatus(memory, { ...state, runs });
+    const founding = await memory.founding.reconcile({ cluster, members });
+    const forJobs = { cluster: withPullSecrets(cluster, this.#config.pullSecrets), members };
+    return { ...(await memory.backups.reconcile(forJobs, founding)), founding };
   }
 
   /**
@@ -675,13 +735,22 @@ export class Reconciler {
    * At the end it removes the finalizer. Returns the milliseconds until the next step, or undefined
    * when it is done.
    */
-  async #delete({ cluster, members, memory }: Context): Promise<number | undefined> {
+  async #delete(context: Context): Promise<number | undefined> {
+    const { cluster, members, memory } = context;
     const { finalizers = [], name } = cluster.metadata;
     if (!finalizers.includes(FINALIZER)) return undefined;
     const deletion = await continueDeletion(cluster, this.#deps);
     if (deletion !== undefined) {
       const { replicas } = cluster.spec;
-      await this.#updateStatus(memory, { cluster, members, action: nothing, replicas, deletion });
+      const runs = await this.#reconcileFoundingAndBackups(context);
+      await this.#writeStatus(memory, {
+        cluster,
+        members,
+        action: nothing,
+        replicas,
+        deletion,
+        runs,
+      });
       return this.#config.busyMs;
     }
 
@@ -699,4 +768,12 @@ export class Reconciler {
     );
     return undefined;
   }
+}
+
+/**
+ * Identifies what the user has asked for. It changes with the spec, and with each requested
+ * restart.
+ */
+function requestOf({ metadata }: MetaMasterCluster): string {
+  return `${metadata.generation ?? ""} ${restartedAt(metadata) ?? ""}`;
 }
