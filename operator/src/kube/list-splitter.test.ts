@@ -1,7 +1,12 @@
 import { expect, test } from "@jest/globals";
 import { ListSplitter } from "./list-splitter.ts";
 
-const items = [{ a: '}]"\\', b: [[{}], { items: [{}] }] }, {}, { ü: "€[{\\\\" }];
+const items = [
+  { a: '}]"\\', b: [[{}], { items: [{}] }] },
+  {},
+  { ü: "€[{\\\\" },
+  { bom: "\uFEFFa" },
+];
 const metadata = { continue: '[{"' };
 
 test.each([

@@ -11,6 +11,11 @@ const CLOSE_ARRAY = "]".codePointAt(0);
  *
  * It only counts the brackets outside of strings. Depth 1 is the list, depth 2 is the array `items`
  * (the only array at that depth), and depth 3 is one item.
+ *
+ * Each item must go through `JSON.parse`, as the events of a watch do. The library
+ * `@streamparser/json` (0.0.26) drops the character U+FEFF from the start of a string, with or
+ * without its string buffer. A pod template with such a value would differ between a list and a
+ * watch, so a restart of the operator would replace the cluster's pods.
  */
 export class ListSplitter {
   readonly #rest: Uint8Array[] = [];
