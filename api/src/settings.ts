@@ -1,6 +1,9 @@
 /**
  * The default of each setting that both the sidecar's configuration and the resource's spec have,
  * as a user would write it. Both schemas read it from here.
+ *
+ * If you change the default of a setting that needs new pods, keep the old value in the operator's
+ * `firstDefaults`. Otherwise an upgrade of the operator replaces the pods of every cluster.
  */
 export const DEFAULTS = {
   durability: "OnReply",
