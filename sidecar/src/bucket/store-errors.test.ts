@@ -82,7 +82,7 @@ describe("storeError", () => {
     ["other://b/p/", /credentials/],
   ])("denied access to %s gets no advice that is meant for another store", (url, advice) => {
     const failure = { status: 403, code: "AccessDenied", message: "" };
-    const { hint = "" } = storeError(failure, { url, operation: "putIfAbsent" });
+    const { hint } = storeError(failure, { url, operation: "putIfAbsent" });
     expect(hint).toMatch(advice);
     expect(/s3:|x-amz/.test(hint)).toBe(url.startsWith("s3:"));
   });
