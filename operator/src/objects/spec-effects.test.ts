@@ -5,10 +5,11 @@ import { join } from "node:path";
 import { openApiSchema } from "../../../crds/src/crd.ts";
 import { effectOf, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Structural } from "../../../crds/src/structural-schema.ts";
+import { schemaRoot, type SchemaNode } from "../../../sidecar/src/runtime/config/schema-walk.ts";
 import { readSettings } from "../../../sidecar/src/runtime/config/settings-file.ts";
 import { testCluster } from "../testing/test-cluster.ts";
 import { inputsDigestOf, sourceOf } from "./rendering.ts";
-import { sidecarSettings } from "./sidecar-config.ts";
+import { sidecarConfig, sidecarSettings } from "./sidecar-config.ts";
 import { podTemplate } from "./stateful-set.ts";
 
 type Field = readonly [name: string, node: Structural];
@@ -42,20 +43,29 @@ function changed([name, node]: Field): MetaMasterCluster {
 const templateOf = (cluster: MetaMasterCluster): object =>
   podTemplate(cluster, { image: "i", restartedAt: undefined });
 
-test.each(fieldsOf(openApiSchema().properties?.["spec"]))(
-  "a change of %s has the effect that is listed for it",
-  (name, node) => {
-    const effect = effectOf(name.split("."));
-    const before = testCluster();
-    const after = changed([name, node]);
-    const needsPods = effect === "NewPods" || effect === "Never";
-    expect(effect).toBeDefined();
-    expect(inputsDigestOf(after) !== inputsDigestOf(before)).toBe(needsPods);
-    expect(templateOf(needsPods ? before : after)).toEqual(templateOf(before));
-    const [settings, usual] = [after, before].map(({ spec }) => sidecarSettings(spec));
-    expect(JSON.stringify(settings) !== JSON.stringify(usual)).toBe(effect === "Reload");
-  },
-);
+const fields = fieldsOf(openApiSchema().properties?.["spec"]);
+
+test.each(fields)("a change of %s has the effect that is listed for it", (name, node) => {
+  const effect = effectOf(name.split("."));
+  const before = testCluster();
+  const after = changed([name, node]);
+  const needsPods = effect === "NewPods" || effect === "Never";
+  expect(effect).toBeDefined();
+  expect(inputsDigestOf(after) !== inputsDigestOf(before)).toBe(needsPods);
+  expect(templateOf(needsPods ? before : after)).toEqual(templateOf(before));
+  const [settings, usual] = [after, before].map(({ spec }) => sidecarSettings(spec));
+  expect(JSON.stringify(settings) !== JSON.stringify(usual)).toBe(effect === "Reload");
+});
+
+const settingsOf = ({ path, children }: SchemaNode): string[] =>
+  children.length > 0 ? children.flatMap(settingsOf) : [path];
+const settingNames = new Set(settingsOf(schemaRoot));
+
+test.each(
+  fields.filter(([name]) => settingNames.has(name) && effectOf(name.split(".")) === "NewPods"),
+)("a change of %s reaches the sidecar's configuration file", (name, node) => {
+  expect(sidecarConfig(changed([name, node]))).not.toBe(sidecarConfig(testCluster()));
+});
 
 test.each([
   ["default", {}],
