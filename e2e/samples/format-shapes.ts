@@ -72,8 +72,9 @@ const fields = {
   snapshot: all<Exclude<keyof Snapshot, "clockSetbacks">>()(
     "cluster wallTimeMs name continues position epoch files sequences garbage uploads claims trimmedThrough trims lastUndo",
   ),
-  state: all<keyof LocalState>()(
-    "cluster member runs role epoch claim bootId fileSet identities shippedThroughMs inode device",
+  // The stored format calls the file set `image`.
+  state: all<Exclude<keyof LocalState, "fileSet"> | "image">()(
+    "cluster member runs role epoch claim bootId image identities shippedThroughMs inode device",
   ),
 };
 
