@@ -1,4 +1,5 @@
 import { fileURLToPath } from "node:url";
+import { cloudSchemeOf, type CloudScheme } from "../../../api/src/stores.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { redact } from "./store-errors.ts";
 
@@ -22,11 +23,21 @@ export function bucketUrlFault(text: string): string | undefined {
   }
 
   if (url.protocol === "file:") return undefined;
-  if (!["s3:", "gs:", "az:"].includes(url.protocol)) return `the scheme ${url.protocol} is unknown`;
+  const scheme = cloudSchemeOf(url.protocol);
+  if (scheme === undefined) return `the scheme ${url.protocol} is unknown`;
   if (url.port !== "") return "a bucket has no port; set the address of the store in `endpoint`";
-  if (url.protocol === "az:") return azureFault(url);
+  return faultFinders[scheme](url);
+}
 
-  const bucket = url.hostname;
+/** The function that checks the URLs of each kind of cloud store. */
+const faultFinders: Readonly<Record<CloudScheme, (url: URL) => string | undefined>> = {
+  s3: bucketNameFault,
+  gs: bucketNameFault,
+  az: azureFault,
+};
+
+/** Returns the reason why the bucket's name in a URL is invalid, or undefined if it is valid. */
+function bucketNameFault({ hostname: bucket }: URL): string | undefined {
   if (bucket === "") return "it has no bucket name";
   if (/--xa?-s3$/.test(bucket)) {
     return "S3 Express One Zone is not supported. Use a general purpose bucket, and `barrier.waitFor: Standby` for fast writes";

@@ -1,4 +1,5 @@
 import { fileURLToPath } from "node:url";
+import { cloudSchemeOf, type CloudScheme } from "../../../api/src/stores.ts";
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { HttpTransport } from "../base/http-transport.ts";
@@ -93,12 +94,18 @@ export async function openBucket(config: BucketConfig, deps: OpenDeps): Promise<
   return new EncryptedBucket(await openUnencrypted(config, deps), { ...deps, keys });
 }
 
+/** The function that opens each kind of cloud store. */
+const openers: Readonly<Record<CloudScheme, typeof openS3>> = {
+  s3: openS3,
+  gs: openGcs,
+  az: openAzure,
+};
+
 /** Opens the bucket without encryption, with the implementation for the scheme of its URL. */
 async function openUnencrypted(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {
   const url = parseBucketUrl(config.url);
-  if (url.protocol === "file:") return openFile(config, url, deps);
-  if (url.protocol === "az:") return openAzure(config, url, deps);
-  return url.protocol === "s3:" ? openS3(config, url, deps) : openGcs(config, url, deps);
+  const scheme = cloudSchemeOf(url.protocol);
+  return scheme === undefined ? openFile(config, url, deps) : openers[scheme](config, url, deps);
 }
 
 /** Opens the existing folder of a `file://` URL as a bucket. */
