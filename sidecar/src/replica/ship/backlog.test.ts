@@ -219,7 +219,7 @@ test("a stop waits for no compacted table, and the old primary keeps no quaranti
   expect(reconciled).not.toHaveProperty("quarantine");
 });
 
-test("what version 0.1.0 has recorded as covered still counts", async () => {
+test("a record of covered MANIFESTs without a chain digest is ignored", async () => {
   const { primary, database } = await checkpointed();
   await untilSaved(primary, database);
   await primary.restart();
@@ -228,7 +228,8 @@ test("what version 0.1.0 has recorded as covered still counts", async () => {
   const text = JSON.stringify({ ...JSON.parse(line), chain: undefined });
   await writeFile(covered, `${text}\n${sha256Hex(Buffer.from(text))}\n`);
   await primary.lead();
-  expect(primary.localReplica.coveredManifests.size).toBe(1);
+  expect(primary.localReplica.coveredManifests.size).toBe(0);
+  await primary.barrier();
 });
 
 /** The bucket loses the entry of five rows that are flushed since. `last` is the one before it. */

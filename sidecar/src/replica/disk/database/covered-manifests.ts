@@ -30,8 +30,8 @@ const fileSchema = z.object({
   /** The chain digest of the epoch's claim. */
   claim: z.string(),
   slot: z.number(),
-  /** The chain digest of that slot. Version 0.1.0 wrote none. */
-  chain: z.string().optional(),
+  /** The chain digest of that slot. */
+  chain: z.string(),
   manifests: z.array(z.tuple([z.string(), positionSchema])),
 });
 
@@ -64,8 +64,7 @@ export async function saveCoveredManifests(
 /**
  * Returns the MANIFEST positions in `.metamaster/covered`. They count only if the file is intact,
  * belongs to the epoch of `claim`, and refers to an entry that the bucket has at or before `slot`.
- * Otherwise it returns an empty map, which only costs the member more work. A file of version 0.1.0
- * has no chain digest, so its entry is not looked up in the bucket.
+ * Otherwise it returns an empty map, which only costs the member more work.
  */
 export async function readCoveredManifests(
   { fs, folders, reader }: Disk & { readonly reader: LogReader },
@@ -81,7 +80,6 @@ export async function readCoveredManifests(
 
   const { data } = fileSchema.safeParse(JSON.parse(text));
   if (data === undefined || data.claim !== claim?.chain || data.slot > slot) return new Map();
-  if (data.chain === undefined) return new Map(data.manifests);
 
   // If the bucket has lost the entry, a release or a claim may have its slot.
   const entry = await readUnlessDamaged(reader, data.slot, signal);
