@@ -5,7 +5,7 @@
  * instant, and hands everything up to those sizes to the log writer. A barrier is answered once a
  * cut that was taken after its call is durable. The next round need not wait for that.
  *
- * A group is a series of entries that take effect together. See docs/reference/shipping.md.
+ * A group is a series of entries that take effect together. README.md has a map of this folder.
  */
 import { DamageFound } from "./source/damage-found.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
@@ -31,6 +31,13 @@ import { MutableFileSet } from "../../log/format/mutable-file-set.ts";
 import { FailedRounds, type LocalFailure } from "./failed-rounds.ts";
 import { GroupCommit } from "./group-commit.ts";
 import { Lag } from "./lag.ts";
+import {
+  hasExited,
+  processState,
+  startsWithFileSet,
+  type BarrierAnswer,
+  type MasterPhase,
+} from "./master-phase.ts";
 import { Pacer, type Round } from "./pacer.ts";
 import type { ShipConfig, ShipDeps } from "./ship-config.ts";
 import { makeShipParts, type ShipParts } from "./ship-parts.ts";
@@ -48,8 +55,6 @@ const GATHER_BYTES_MAX = 256 * 1024;
 
 /** A master that starts for the first time creates its databases within this time. */
 const CREATION_MS_MAX = 10_000;
-
-type Shipped = Omit<ShippedCut, "waitedMs">;
 
 /**
  * Ships the primary's files for one epoch, one round after the other. `Shipper` has the full
@@ -72,7 +77,7 @@ export class PrimaryShipper implements Shipper {
   readonly #extraTables: ShipParts["extraTables"];
   readonly #snapshotter: ShipParts["snapshotter"];
   readonly #checkpoints: ShipParts["checkpoints"];
-  readonly #barriers: SharedFlush<Shipped>;
+  readonly #barriers: SharedFlush<BarrierAnswer>;
   readonly #groupCommit: GroupCommit;
   readonly #pacer: Pacer;
   readonly #walRetention: ShipParts["walRetention"];
@@ -88,25 +93,8 @@ export class PrimaryShipper implements Shipper {
   readonly #failedRounds = new FailedRounds();
   readonly #startedMs: number;
   #shippedBytes = 0;
-  #isFinishing = false;
-  /** The answer to all barriers after `finish` has shipped everything that the master wrote. */
-  #lastCut: Shipped | undefined;
   readonly #durableCut = new LastDurableCut();
-  /**
-   * Set while the master is about to be started again. Each restart gets a new object, so a round
-   * can tell whether it began during this one.
-   */
-  #restart: object | undefined;
-  /**
-   * Whether the master's next start finds exactly the data of the file set, and so requires no
-   * checkpoint.
-   */
-  #startsWithFileSet = false;
-  /** Whether the disk was ahead of the file set only by WAL and compactions when this epoch began. */
-  #isResumed = false;
-  #hasMasterStarted = false;
-  /** Whether the master has exited because this member asked it to. */
-  #wasStopped = false;
+  #master: MasterPhase = { name: "NotStarted", disk: "Unknown" };
   #running: Promise<void> | undefined;
   #saving: Promise<unknown> | undefined;
 
@@ -149,7 +137,7 @@ export class PrimaryShipper implements Shipper {
       signal,
       fileSet: this.#fileSet,
       lag: this.#lag,
-      master: () => this.#masterState,
+      master: () => processState(this.#master),
       isFinishing: () => this.#isFinishing,
       onStored: (draft, appended) => this.#recordStored(draft, appended),
       onSynced: (ms) => this.#groupCommit.recordPutLatency(ms),
@@ -181,7 +169,7 @@ export class PrimaryShipper implements Shipper {
     await this.#files.startFromFileSet(this.#deps.fileSet, this.#life.signal);
     if (this.#files.hasExcludedDatabase) return;
     this.#required.satisfy(this.#required.version);
-    this.#startsWithFileSet = true;
+    this.#enter({ name: "NotStarted", disk: "EqualsFileSet" });
   }
 
   /**
@@ -192,10 +180,12 @@ export class PrimaryShipper implements Shipper {
   async startAheadOfFileSet(covered: ManifestPositions): Promise<void> {
     const { version } = this.#required;
     // An error can be ignored here, because the first round meets it again and reports it.
-    this.#isResumed = await this.#files
+    const isResumed = await this.#files
       .resume(this.#deps.fileSet, covered, this.#life.signal)
       .catch(() => false);
-    if (this.#isResumed) this.#required.satisfy(version);
+    if (!isResumed) return;
+    this.#required.satisfy(version);
+    this.#enter({ name: "NotStarted", disk: "Resumed" });
   }
 
   /**
@@ -203,7 +193,8 @@ export class PrimaryShipper implements Shipper {
    * ships the WAL if that is enough, and otherwise makes a checkpoint.
    */
   async catchUp(signal: AbortSignal): Promise<void> {
-    if (this.#isResumed) await this.#shipBeforeStart(signal);
+    const isResumed = this.#master.name === "NotStarted" && this.#master.disk === "Resumed";
+    if (isResumed) await this.#shipBeforeStart(signal);
     else await this.checkpoint("Start", signal);
   }
 
@@ -217,7 +208,7 @@ export class PrimaryShipper implements Shipper {
     signal.addEventListener("abort", onAbort, { once: true });
 
     try {
-      if (this.#lastCut !== undefined) return;
+      if (this.#master.name === "Shipped") return;
       await this.#files.prepare();
       this.#saving = Promise.all(
         [this.#saver, this.#coveredSaver].map((each) => each.run(this.#life.signal)),
@@ -243,8 +234,8 @@ export class PrimaryShipper implements Shipper {
   async barrier(signal: AbortSignal): Promise<ShippedCut> {
     const durable = this.#durableCut.value;
     const isUnchanged = durable?.isNew === false && (await this.#isUnchanged(durable.cut));
-    if (this.#lastCut !== undefined && this.writer.fenced === undefined) {
-      return { ...this.#lastCut, waitedMs: 0 };
+    if (this.#master.name === "Shipped" && this.writer.fenced === undefined) {
+      return { ...this.#master.lastCut, waitedMs: 0 };
     }
     this.#refuseIfOver();
     if (isUnchanged && this.#durableCut.value === durable) {
@@ -263,7 +254,8 @@ export class PrimaryShipper implements Shipper {
    */
   async #isUnchanged(cut: Cut): Promise<boolean> {
     // If other barriers wait, something is new. A finish or a restart needs the round itself.
-    if (this.#barriers.hasWaiters || this.#isFinishing || this.#restart !== undefined) return false;
+    if (this.#barriers.hasWaiters || this.#isFinishing || this.#master.name === "Starting")
+      return false;
     // If the files can't be measured, the round reports why.
     return !this.#required.cause && (await this.#files.isUnchanged(cut).catch(() => false));
   }
@@ -324,11 +316,11 @@ export class PrimaryShipper implements Shipper {
    * bucket has them.
    */
   async #shipBeforeStart(signal: AbortSignal): Promise<ShippedCut> {
-    this.#restart = {};
+    this.#enter({ name: "Starting", equalsFileSet: startsWithFileSet(this.#master) });
     this.#files.extraFiles.compareAll();
     const shipped = await this.barrier(signal);
-    // A barrier may rely on the tails. The disk is compared with the file set next, which has only the
-    // entries in the bucket.
+    // A barrier may rely on the tails, but the file set has only the entries in the bucket. The
+    // disk is compared with it next.
     await untilAborted(this.#appendQueue.stored(), signal);
     return shipped;
   }
@@ -338,14 +330,13 @@ export class PrimaryShipper implements Shipper {
    * checkpoint becomes required before more WAL is shipped.
    */
   recordMasterStart(): void {
-    this.#hasMasterStarted = true;
+    const needsCheckpoint = !startsWithFileSet(this.#master);
+    this.#enter({ name: "Running" });
     this.#files.extraFiles.lists.setMasterExited(false);
     for (const database of this.#files.databases) database.recordMasterStart();
-    this.#restart = undefined;
-    if (!this.#startsWithFileSet) {
+    if (needsCheckpoint) {
       this.#required.require({ reason: "Reopen", message: "the master starts" });
     }
-    this.#startsWithFileSet = false;
     this.#pacer.wake();
   }
 
@@ -356,13 +347,12 @@ export class PrimaryShipper implements Shipper {
    */
   async finish(signal: AbortSignal, wasStopped = false): Promise<Position> {
     this.#refuseIfOver();
-    this.#wasStopped = wasStopped;
     const onAbort = (): void => this.#life.abort(signal.reason);
     if (signal.aborted) onAbort();
     signal.addEventListener("abort", onAbort, { once: true });
 
     try {
-      this.#isFinishing = true;
+      this.#master = { name: "Exited", wasStopped };
       this.#pacer.wake();
 
       // The master may have opened its older databases at the last moment.
@@ -377,9 +367,10 @@ export class PrimaryShipper implements Shipper {
       await this.#running;
       this.#uploader.progress.startOver();
       await this.#shipTheRest();
-      this.#lastCut = { position: this.writer.position, absent: this.#files.absent };
+      const lastCut = { position: this.writer.position, absent: this.#files.absent };
+      this.#master = { name: "Shipped", wasStopped, lastCut };
       this.#coveredSaver.recordCovered(this.#files.coveredManifests);
-      resolveAll(this.#barriers.take(), this.#lastCut);
+      resolveAll(this.#barriers.take(), lastCut);
 
       const error = new MetaMasterError(
         "ShippingEnded",
@@ -536,18 +527,14 @@ export class PrimaryShipper implements Shipper {
     this.#snapshotter.startOver(lostThrough);
   }
 
-  /**
-   * Whether the master counts as running: its start was recorded, and neither a restart nor
-   * `finish` has begun since. It doesn't check the process, which may have crashed.
-   */
-  get #isMasterRunning(): boolean {
-    return this.#hasMasterStarted && this.#restart === undefined && !this.#isFinishing;
+  /** Moves the master to another phase, unless it has exited for good. */
+  #enter(phase: MasterPhase): void {
+    if (!this.#isFinishing) this.#master = phase;
   }
 
-  /** The state of the master. It is `Stopped` only if `finish` was told that it did not crash. */
-  get #masterState(): "Running" | "Stopped" | "Unknown" {
-    if (this.#isMasterRunning) return "Running";
-    return this.#wasStopped ? "Stopped" : "Unknown";
+  /** Whether `finish` was called. */
+  get #isFinishing(): boolean {
+    return hasExited(this.#master);
   }
 
   /**
@@ -619,7 +606,7 @@ export class PrimaryShipper implements Shipper {
   async #shipCut(): Promise<Round["outcome"]> {
     this.#checkAlive();
     const callers = this.#barriers.take();
-    const restart = this.#restart;
+    const master = this.#master;
     const bytesBefore = this.#shippedBytes;
     this.#walRetention.recordRoundStart();
     const round = { wallMs: this.#deps.clock.wallMs(), remember: this.#durableCut.beginRound() };
@@ -633,8 +620,8 @@ export class PrimaryShipper implements Shipper {
       }
 
       // Only a round that began after the master exited has all of its writes.
-      if (restart !== undefined && restart === this.#restart) {
-        this.#startsWithFileSet = this.#required.cause === undefined && this.#files.expectRestart();
+      if (master.name === "Starting" && master === this.#master) {
+        master.equalsFileSet = this.#required.cause === undefined && this.#files.expectRestart();
       }
       const isNew = this.#shippedBytes > bytesBefore;
       this.#saver.recordCut(round.wallMs, cut.extraFiles);
@@ -660,7 +647,7 @@ export class PrimaryShipper implements Shipper {
    * is damaged, it first aborts the shipper and reports the damage.
    */
   async #handleFailure(error: unknown, what: string): Promise<void> {
-    const damage = await provenDamage(error, this.#isMasterRunning, this.#suspicion);
+    const damage = await provenDamage(error, this.#master.name === "Running", this.#suspicion);
     if (damage !== undefined) {
       // Abort before the report, so that the member finds that this shipper has ended.
       this.#life.abort(new DamageFound(damage, true));
@@ -683,7 +670,7 @@ export class PrimaryShipper implements Shipper {
    * not take them back, and a claim before them makes the wait reject.
    */
   async #answerWhenDurable(
-    callers: Batch<Shipped>,
+    callers: Batch<BarrierAnswer>,
     shipped: DurableCut,
     round: { readonly wallMs: number; readonly remember: (cut: DurableCut) => void },
   ): Promise<void> {
