@@ -48,6 +48,8 @@ export interface PlantedBug {
   readonly values?: readonly string[];
   /** Patches classes. Returns a function that undoes it. */
   readonly install?: () => () => void;
+  /** If set, a failed assertion is no violation, so the run shows what follows. */
+  readonly survivesAssertions?: true;
   readonly fs?: (fs: FileSystem) => FileSystem;
   readonly bucket?: (bucket: Bucket) => Bucket;
   /** False: a request that hangs is only repeated after its deadline. */

@@ -110,7 +110,7 @@ export class SimulatedMember {
       error: (fields, message) => {
         logger.error(fields, message);
         if (!("err" in fields)) return;
-        if (hasCode(fields.err, "AssertionFailed")) {
+        if (hasCode(fields.err, "AssertionFailed") && bug.survivesAssertions !== true) {
           deps.onViolation("Assertion", `logs: ${message}`);
         }
         deps.tailChecker.logged(deps.name, fields.err);

@@ -1,8 +1,26 @@
-import { MetaMasterError } from "./errors.ts";
+import { hasCode, MetaMasterError } from "./errors.ts";
 
-/** Throws `AssertionFailed` unless an invariant of our own code holds. Never use it for input. */
+/**
+ * Throws `AssertionFailed` unless an invariant of our own code holds. Never use it for what the
+ * master, a disk, a peer or the bucket can violate, because that needs an error with its own code.
+ *
+ * The member's state can't be trusted afterwards. So a `catch` that retries or ignores errors must
+ * pass this one on, until the member stops its master and starts again from Syncing.
+ */
 export function assert(holds: boolean, invariant: string): asserts holds {
   if (!holds) {
     throw new MetaMasterError("AssertionFailed", `An assertion has failed: ${invariant}.`);
   }
+}
+
+/** Returns the failed assertion that `error` is or wraps as its cause, or else undefined. */
+export function failedAssertionIn(error: unknown): MetaMasterError | undefined {
+  if (hasCode(error, "AssertionFailed")) return error;
+  return error instanceof Error ? failedAssertionIn(error.cause) : undefined;
+}
+
+/** Throws the failed assertion that `error` is or wraps. Does nothing for any other error. */
+export function rethrowFailedAssertion(error: unknown): void {
+  const assertion = failedAssertionIn(error);
+  if (assertion !== undefined) throw assertion;
 }

@@ -1,3 +1,4 @@
+import { assert } from "../base/assert.ts";
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Position, ReadEntry } from "./format/entry.ts";
@@ -49,6 +50,10 @@ export class EntryStream {
     const nowMs = this.#clock.monotonicMs();
     const entry = await this.#reader.next(this.#position, signal);
     if (entry !== undefined) {
+      assert(
+        entry.position.slot === this.#position.slot + 1,
+        "the reader has skipped or repeated a slot",
+      );
       this.#position = entry.position;
       this.#completeMs = nowMs;
       return entry;

@@ -1,3 +1,4 @@
+import { assert, failedAssertionIn } from "../base/assert.ts";
 import type { BufferPool } from "../base/buffer-pool.ts";
 import type { Compression } from "../base/compression.ts";
 import { isWorthReporting } from "../base/concurrency/retry.ts";
@@ -82,7 +83,8 @@ interface PendingAppend {
  *
  * Appends wait in a queue, and only its head is in flight. A request that failed or was aborted may
  * still take effect. So an entry that was sent once stays at the head, and the same bytes are sent
- * again before any later entry. If its slot holds other bytes, the writer is fenced forever.
+ * again before any later entry. If its slot holds other bytes, or an assertion fails, the writer is
+ * fenced forever.
  */
 export class BucketLogWriter implements LogWriter {
   readonly epoch: number;
@@ -93,6 +95,8 @@ export class BucketLogWriter implements LogWriter {
   readonly #queue: PendingAppend[] = [];
   readonly #buffers: BufferPool;
   #position: Position;
+  /** The header of the last durable entry, unless that was stored before this writer began. */
+  #lastHeader: EntryHeader | undefined;
   #lastSentMs: number;
   #fenced: MetaMasterError | undefined;
   #lastError: MetaMasterError | undefined;
@@ -258,7 +262,9 @@ export class BucketLogWriter implements LogWriter {
       try {
         await this.#settle(head, this.#noCallers.signal);
       } catch (error) {
-        if (!this.#noCallers.signal.aborted) this.#fail(head, error);
+        const assertion = failedAssertionIn(error);
+        if (assertion !== undefined) this.#fence(assertion);
+        else if (!this.#noCallers.signal.aborted) this.#fail(head, error);
       }
     }
     this.#running = false;
@@ -274,6 +280,8 @@ export class BucketLogWriter implements LogWriter {
     const { header, bytes, bodyBytes, chain, release } = await this.#encode(head, this.#position);
     // It was dropped, or the epoch ended, during the encoding.
     if (this.#queue[0] !== head || signal.aborted) return;
+
+    this.#assertFollows(header, head.draft);
 
     const isFirst = head.sentMs === undefined;
     const { clock, sizer } = this.#deps;
@@ -301,7 +309,9 @@ export class BucketLogWriter implements LogWriter {
       return;
     }
 
+    assert(this.#queue[0] === head, "an entry left the queue while it was in flight");
     this.#queue.shift();
+    this.#lastHeader = header;
     this.#position = { slot, chain };
     this.#lastSentMs = head.sentMs;
     head.detach();
@@ -312,6 +322,24 @@ export class BucketLogWriter implements LogWriter {
 
     // Reuse the buffer only if no other request can still be reading it.
     if (isFirst && result.finished) release();
+  }
+
+  /** Asserts that an entry may follow the last durable one, before it is sent. */
+  #assertFollows({ slot, previous, successor }: EntryHeader, { isAcknowledged }: Draft): void {
+    assert(slot === this.#position.slot + 1, "an entry was encoded for another slot");
+    assert(previous === this.#position.chain, "an entry was encoded to follow another entry");
+    if (this.#lastHeader === undefined) return;
+
+    // A takeover learns from the last entry alone which tails to read, and from which piece on.
+    const named = this.#lastHeader.successor;
+    const isSameSuccessor = successor?.connection === named?.connection;
+    assert(
+      isSameSuccessor || isAcknowledged !== true,
+      "pieces follow an entry that doesn't name their tails",
+    );
+    if (isSameSuccessor && successor?.tails !== undefined && named?.tails !== undefined) {
+      assert(successor.tails.logged >= named.tails.logged, "the number of logged pieces goes back");
+    }
   }
 
   /**

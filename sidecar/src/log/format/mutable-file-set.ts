@@ -1,3 +1,4 @@
+import { assert } from "../../base/assert.ts";
 import { extendCrc, combineCrc } from "../../rocksdb/crc32c.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { chunkCount, chunksFault, patchedChunks } from "./chunks.ts";
@@ -151,6 +152,7 @@ export class MutableFileSet {
     }
 
     const effective = this.#group.push(entry);
+    assert(kind !== "claim" || !this.#group.open, "a group stays open after a claim");
     this.#seen = slot;
     this.#recordTime(entry);
     if (this.#group.open) {
@@ -386,8 +388,9 @@ export class MutableFileSet {
    */
   #removeReference(key: string, slot: number): void {
     const users = (this.#referenceCounts.get(key) ?? 0) - 1;
+    assert(users >= 0, "an object loses a reference that was not counted");
     this.#put(this.#referenceCounts, key, users > 0 ? users : undefined);
-    if (users <= 0) this.#put(this.#garbage, key, slot);
+    if (users === 0) this.#put(this.#garbage, key, slot);
   }
 
   /**

@@ -1,3 +1,4 @@
+import { rethrowFailedAssertion } from "../../base/assert.ts";
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { Candidacy } from "../election/election.ts";
@@ -57,13 +58,14 @@ export function afterTrim({ slot }: Position): Next {
 /**
  * Decides how a standby continues after an error in following the log at this position. Returns
  * Halted or Syncing as the next state. If the standby should simply retry, it reports the error as
- * a problem and returns undefined.
+ * a problem and returns undefined. Rethrows failed assertions.
  */
 export function afterPollError(
   { clock, logger, problems }: Pick<MemberDeps, "clock" | "logger" | "problems">,
   { slot }: Position,
   error: unknown,
 ): Next | undefined {
+  rethrowFailedAssertion(error);
   const needsRestore = hasCode(error, "DiskFull") && error.details["needsRestore"] === true;
   const decided: ErrorAction = needsRestore ? { action: "Resync" } : afterFollowError(error);
   switch (decided.action) {

@@ -1,3 +1,4 @@
+import { rethrowFailedAssertion } from "../../base/assert.ts";
 import { codeOf, hasCode, isKind, messageOf } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
@@ -75,7 +76,7 @@ export async function runPromoting(
     }
     await term.open(tracker);
   } catch (error) {
-    if (hasCode(error, "AssertionFailed")) throw error;
+    rethrowFailedAssertion(error);
     const reason = messageOf(error);
     deps.logger.error(
       { err: error, epoch: writer.epoch },

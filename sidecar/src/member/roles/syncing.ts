@@ -1,3 +1,4 @@
+import { rethrowFailedAssertion } from "../../base/assert.ts";
 import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import type { MemberContext } from "../member-context.ts";
@@ -50,6 +51,7 @@ export async function runSyncing(
         reason: `the disk is ${how} ${where}`,
       };
     } catch (error) {
+      rethrowFailedAssertion(error);
       if (stop.aborted) return stopped(status);
       const decided = afterSyncError(error);
       // This member has claimed nothing, so a master that can't be killed is no reason to halt:

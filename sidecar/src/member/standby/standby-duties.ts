@@ -1,6 +1,6 @@
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
-import { assert } from "../../base/assert.ts";
+import { assert, rethrowFailedAssertion } from "../../base/assert.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { Candidacy } from "../election/election.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
@@ -64,6 +64,8 @@ export class StandbyDuties {
   #released:
     | { readonly slot: number; readonly pingedMs: number; readonly detectMs: number }
     | undefined;
+  /** An assertion that has failed while a piece was stored, which `afterPoll` throws. */
+  #failedAssertion: Error | undefined;
 
   constructor(context: DutiesDeps, standby: Standby, problems: Problems) {
     this.#problems = problems;
@@ -143,6 +145,8 @@ export class StandbyDuties {
    * `isAtEnd` says that the poll found no new entry.
    */
   async afterPoll(isAtEnd: boolean): Promise<void> {
+    if (this.#failedAssertion !== undefined) throw this.#failedAssertion;
+
     const { last } = this.#standby;
     if (await this.#checkClaims()) this.#dial(last);
     else this.disconnect();
@@ -364,6 +368,7 @@ export class StandbyDuties {
     try {
       unlogged = isOwner ? await unloggedPieces(deps.tail, config.member, last) : undefined;
     } catch (error) {
+      rethrowFailedAssertion(error);
       // If the log was trimmed, even an intact tail has dropped pieces that this member hasn't
       // read.
       if (await this.#checkTrimmed()) return undefined;
@@ -413,6 +418,9 @@ export class StandbyDuties {
         this.#tracker.downloads ?? { slot: this.#tracker.end.slot, receivedBytes: 0 },
       onSilent: () => election.changed.notify(),
       onPing: (ping) => this.#standby.outage.recordPing(ping),
+      onAssertionFailed: (error) => {
+        this.#failedAssertion ??= error;
+      },
       onHangUp: () => this.#standby.outage.recordMissingPings(),
     });
   }

@@ -9,7 +9,7 @@
  * The upload runs in the background, while the member tries to recover. It obeys the same rule as a
  * standby: it confirms no more pieces, and waits until the election would let this member claim.
  */
-import { assert } from "../../base/assert.ts";
+import { assert, failedAssertionIn } from "../../base/assert.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { CANCELLED, pause, Scope, untilAborted } from "../../base/concurrency/scope.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
@@ -85,6 +85,10 @@ export class TailUploader {
         if (await this.#upload(last, signal)) return;
       } catch (error) {
         if (signal.aborted) return;
+        if (failedAssertionIn(error) !== undefined) {
+          deps.problems.set("Sync", error, "This member stops uploading its tail");
+          return;
+        }
         const message = messageOf(error);
         if (message !== lastFailure) this.#logFailure(error, isListed);
         if (hasCode(error, "TailDamaged")) return;

@@ -34,6 +34,7 @@ function world() {
     onSilent: () => undefined,
     onPing: () => undefined,
     onHangUp: () => undefined,
+    onAssertionFailed: () => undefined,
   });
   const arrive = (message: PeerMessage): void => state.receiver?.message(encodeMessage(message));
   const ping = (): void => arrive({ type: "Ping", detectionMs: named.detectionMs });

@@ -1,3 +1,4 @@
+import { failedAssertionIn } from "../../base/assert.ts";
 import type { Clock, Timer } from "../../base/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -34,6 +35,8 @@ export interface ConnectedPrimaryDeps {
   readonly onPing: (ping: ReceivedPing) => void;
   /** Called if the connection ends although this member has not closed it. */
   readonly onHangUp: () => void;
+  /** Called if an assertion fails while a piece is stored. The standby must then start again. */
+  readonly onAssertionFailed: (error: Error) => void;
 }
 
 /**
@@ -137,6 +140,8 @@ export class ConnectedPrimary {
       await this.#deps.tail.append(this.#connection.id, piece, logged);
       this.#send({ type: "Synced", number: piece.number });
     } catch (error) {
+      const assertion = failedAssertionIn(error);
+      if (assertion !== undefined) this.#deps.onAssertionFailed(assertion);
       if (this.closedReason !== undefined || this.#hasLeft) return;
       const message = `Can't write to the tail, so this member is no longer the successor: ${messageOf(error)}`;
       this.#deps.logger.error({ err: error }, message);

@@ -1,3 +1,4 @@
+import { assert } from "../../base/assert.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { Draft } from "../../log/log-types.ts";
@@ -58,6 +59,11 @@ export async function unloggedPieces(
     );
   }
 
+  const missing = Math.max(0, last - tails.logged);
+  assert(
+    pieces.length === missing,
+    `a tail returns ${pieces.length} of ${missing} unlogged pieces`,
+  );
   if (pieces.length === 0) return undefined;
   return {
     ...mergePieces(pieces.map(({ bytes }) => decodePiece(bytes))),

@@ -5,6 +5,7 @@
  * as a numbered "piece", and is durable once both have synced it. Consecutive pieces are collected
  * in a batch, which becomes one log entry a moment later. Other writes go directly to the log.
  */
+import { assert } from "../../base/assert.ts";
 import type { Clock, Timer } from "../../base/clock.ts";
 import { RecentMaximum } from "../../base/recent-maximum.ts";
 import type { Successor } from "../../log/format/entry.ts";
@@ -145,7 +146,9 @@ export class PieceQueue implements PieceWriter {
    * pieces.
    */
   markDurable(draft: Draft): void {
-    if (hasData(draft)) this.#entriesAhead--;
+    if (!hasData(draft)) return;
+    assert(this.#entriesAhead > 0, "an entry is durable that was not put into the order");
+    this.#entriesAhead--;
   }
 
   /**
@@ -293,7 +296,11 @@ export class PieceQueue implements PieceWriter {
     const { sent, synced } = naming;
     try {
       const draft = this.#withSuccessor({ ...mergePieces(batch.contents), isAcknowledged: true });
-      batch.entry.resolve({ draft, appended: await this.#deps.append(draft) });
+      const appended = await this.#deps.append(draft);
+      // A batch that has failed stays in the list.
+      const isNext = batch === this.#outside[0] || this.#entriesAhead === Infinity;
+      assert(isNext, "a batch of pieces reaches the log before an earlier one");
+      batch.entry.resolve({ draft, appended });
     } catch (error) {
       this.#entriesAhead = Infinity;
       batch.entry.reject(error);

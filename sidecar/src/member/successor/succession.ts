@@ -1,3 +1,4 @@
+import { assert } from "../../base/assert.ts";
 import type { Clock } from "../../base/clock.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
@@ -33,6 +34,8 @@ export interface SuccessionDeps extends Omit<StandbyPoolDeps, "onChange"> {
   readonly mayName: () => boolean;
   /** Called when `grant` has changed. The watchdog has the new deadline when this returns. */
   readonly onGrant: () => void;
+  /** Called with each error that is not passed on, so that a failed assertion ends the term. */
+  readonly onError: (error: unknown) => void;
   readonly hooks?:
     | { readonly grantAged?: (ageMs: number) => void; readonly successorDropped?: () => void }
     | undefined;
@@ -155,6 +158,7 @@ export class Succession {
         else await this.#keep(best, signal);
       }
     } catch (error) {
+      this.#deps.onError(error);
       // The grant stays necessary, because the log may still name the successor.
       this.#deps.logger.debug(
         { err: error },
@@ -176,6 +180,7 @@ export class Succession {
     const successor = { member, connection: standby.id, detectionMs, tails };
     const named: Named = { standby, successor, state: "Naming", grantedMs: standby.grantedMs };
 
+    assert(this.#named === undefined, "a successor is named before the last one is dropped");
     this.#named = named;
     onGrant();
     await this.#append(successor, signal);
@@ -204,7 +209,8 @@ export class Succession {
       why = this.#whyDrop(standby);
     }
 
-    if (this.#named !== undefined) this.#named.state = "Dropping";
+    assert(this.#named?.standby === standby, "a standby is dropped that is not the successor");
+    this.#named.state = "Dropping";
     const { member, nonce } = standby.hello;
     this.#lastDrop = `${member} was dropped: ${why.reason}`;
     this.#drops++;
@@ -366,6 +372,7 @@ export class Succession {
    * the loop, which drops a successor that was named with tails.
    */
   #disableTail(error: unknown): void {
+    this.#deps.onError(error);
     if (this.#tailError !== undefined) return;
     this.#tailId = undefined;
     this.#tailError = error;

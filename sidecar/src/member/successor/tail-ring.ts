@@ -1,3 +1,4 @@
+import { assert } from "../../base/assert.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle } from "../../base/file-system.ts";
 import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
@@ -117,6 +118,10 @@ export class TailRing {
     pieces: readonly Piece[],
   ): Promise<RingEnd> {
     const continues = before.head.connection === connection;
+    const last = continues ? before.head.last : 0;
+    // The file stores only the newest number, so a gap would renumber the earlier pieces.
+    assert(pieces.at(-1)?.number === last + pieces.length, "a tail's pieces are not consecutive");
+
     const syncedEnd = continues ? before.head.end : 0;
     const bytes = Buffer.concat([
       ...(continues ? [before.rest] : []),
@@ -129,7 +134,7 @@ export class TailRing {
       connection,
       epoch,
       logged,
-      last: pieces.at(-1)?.number ?? 0,
+      last: last + pieces.length,
       end: first * PAYLOAD_BYTES + bytes.length,
       syncedEnd,
     };

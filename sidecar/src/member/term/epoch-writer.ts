@@ -1,3 +1,4 @@
+import { assert } from "../../base/assert.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Position, WriterId } from "../../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
@@ -16,28 +17,30 @@ export class EpochWriter implements LogWriter {
   readonly pieces: PieceQueue | undefined;
   readonly #log: LogWriter;
   readonly #onDurable: (draft: Draft, appended: Appended) => void;
+  readonly #onError: (error: unknown) => void;
   #released = false;
   #hasUndone = false;
 
   /**
-   * Wraps `log`, and calls `onDurable` after each appended entry except the release.
-   * `pieces.signal` must last as long as the term.
+   * Wraps `log`, and calls `onDurable` after each appended entry except the release. `term.signal`
+   * must last as long as the term. `term.onError` gets the error of each failed append, because
+   * many callers ignore it.
    */
   constructor(
     log: LogWriter,
     onDurable: (draft: Draft, appended: Appended) => void,
-    pieces?: {
-      readonly make: (append: PieceQueueDeps["append"]) => PieceQueue;
+    term?: {
+      readonly onError: (error: unknown) => void;
+      readonly makePieces: (append: PieceQueueDeps["append"]) => PieceQueue;
       readonly signal: AbortSignal;
     },
   ) {
     this.#log = log;
     this.#onDurable = onDurable;
-    this.pieces = pieces?.make(async (draft) => {
-      const appended = await log.append(draft, pieces.signal);
-      onDurable(draft, appended);
-      return appended;
-    });
+    this.#onError = term?.onError ?? (() => undefined);
+    this.pieces = term?.makePieces((draft) =>
+      this.#store(draft, term.signal, (appended) => onDurable(draft, appended)),
+    );
   }
 
   get epoch(): number {
@@ -96,10 +99,27 @@ export class EpochWriter implements LogWriter {
 
     // Only the release may follow an undo, because the shipper's files no longer match the log.
     this.#hasUndone = draft.operations.at(-1)?.type === "undo";
-    const appended = await this.#log.append(this.pieces?.follow(draft) ?? draft, signal);
-    this.pieces?.markDurable(draft);
-    this.#onDurable(draft, appended);
-    return appended;
+    return await this.#store(this.pieces?.follow(draft) ?? draft, signal, (appended) => {
+      this.pieces?.markDurable(draft);
+      this.#onDurable(draft, appended);
+    });
+  }
+
+  /** Appends an entry to the log, and calls `onStored`. Reports any error before it rejects. */
+  async #store(
+    draft: Draft,
+    signal: AbortSignal,
+    onStored?: (appended: Appended) => void,
+  ): Promise<Appended> {
+    try {
+      const appended = await this.#log.append(draft, signal);
+      assert(appended.header.epoch === this.epoch, "a term has written an entry of another epoch");
+      onStored?.(appended);
+      return appended;
+    } catch (error) {
+      this.#onError(error);
+      throw error;
+    }
   }
 
   /** Checks in the bucket whether another member has taken the next slot, and rejects if so. */
@@ -129,7 +149,7 @@ export class EpochWriter implements LogWriter {
     const draft = handoverDraft("release", to, reservedMs);
     const failures = failed.map((each) => ({ type: "failure" as const, ...each }));
     const whole = { ...draft, operations: [...draft.operations, ...failures] };
-    return await this.#log.append(this.pieces?.follow(whole) ?? whole, signal);
+    return await this.#store(this.pieces?.follow(whole) ?? whole, signal);
   }
 }
 

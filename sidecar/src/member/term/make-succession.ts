@@ -10,16 +10,23 @@ interface Context {
   readonly deps: MemberDeps;
 }
 
+interface TermOfSuccession {
+  readonly writer: EpochWriter;
+  readonly claim: Position;
+  endIfAssertionFailed(error: unknown): void;
+}
+
 /**
  * Creates the `Succession` with which a primary names and pings its successor, without starting it.
  * Returns undefined if successors are turned off, or the member has no peer address.
  */
 export function makeSuccession(
   { config, deps, replication }: Context & { readonly replication: Replication },
-  { writer, claim }: { readonly writer: EpochWriter; readonly claim: Position },
+  term: TermOfSuccession,
   mayName: SuccessionDeps["mayName"],
 ): Succession | undefined {
   const { peers: network, election } = deps;
+  const { writer, claim } = term;
   const { pieces } = writer;
   if (network === undefined || pieces === undefined || config.successor.detectionMs === 0) {
     return undefined;
@@ -34,6 +41,7 @@ export function makeSuccession(
     isOfMember: (connection, signal) =>
       replication.standbyAnswers.takeProof(claim.slot, connection, signal),
     isProtected: () => deps.hooks?.protectsWrites?.() === true,
+    onError: (error) => term.endIfAssertionFailed(error),
     onGrant: () => election.updateDeadlines(),
   });
 }

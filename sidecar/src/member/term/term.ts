@@ -22,7 +22,7 @@ import { EpochWriter } from "./epoch-writer.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import type { Failure } from "../../../../api/src/failure-causes.ts";
 import { bucketFailure, findProblemFrom } from "../../../../api/src/problems.ts";
-import { assert } from "../../base/assert.ts";
+import { assert, failedAssertionIn } from "../../base/assert.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { CachedBarrier } from "../cached-barrier.ts";
 import type { LogTracker } from "../standby/log-tracker.ts";
@@ -92,7 +92,7 @@ export interface TermOrigin {
  * `enter`. So a primary that hangs anywhere loses its lease (rule 6 in docs/protocol.md).
  *
  * `fail` asks the primary to step down in an orderly way, and the term keeps leading until then.
- * `abort` and `lose` end the term at once, and abort `signal`.
+ * `abort`, `lose` and a failed assertion end the term at once, and abort `signal`.
  */
 export class Term implements Primary, Holds {
   readonly writer: EpochWriter;
@@ -151,7 +151,8 @@ export class Term implements Primary, Holds {
     this.traffic = new DiskTraffic(deps.clock, () => deps.master.usage().diskBytes);
     this.#waits = new BarrierWaits(deps.clock, config.health.timeoutMs / 2);
     this.writer = new EpochWriter(writer, (draft, appended) => this.#onDurable(draft, appended), {
-      make: (append) =>
+      onError: (error) => this.endIfAssertionFailed(error),
+      makePieces: (append) =>
         new PieceQueue(config.successor.pieces, { clock: deps.clock, append, writer }),
       signal: this.signal,
     });
@@ -286,6 +287,8 @@ export class Term implements Primary, Holds {
   async #open(tracker: LogTracker): Promise<void> {
     const { deps } = this.#context;
     const fileSet = await this.track(tracker.prepareForOpen(this.claim, this.epoch, this.signal));
+    assert(fileSet.epoch === this.epoch, "a term begins with the file set of another epoch");
+    assert(fileSet.position.slot === this.claim.slot, "a term's file set is not that of its claim");
     this.#checkShipping();
 
     const ahead = tracker.reconciled === "Ahead";
@@ -297,6 +300,9 @@ export class Term implements Primary, Holds {
       untilDownloaded: this.downloads.until,
     });
     this.#shipper = shipper;
+    shipper.signal.addEventListener("abort", () =>
+      this.endIfAssertionFailed(shipper.signal.reason),
+    );
     this.#checkShipping();
 
     this.#primaryTasks = tasks;
@@ -398,7 +404,12 @@ export class Term implements Primary, Holds {
    * continue.
    */
   enter(phase: Phase): void {
-    assert(isEnding(phase) || !isEnding(this.#phase), `a term is ${phase} after ${this.#phase}`);
+    try {
+      assert(isEnding(phase) || !isEnding(this.#phase), `a term is ${phase} after ${this.#phase}`);
+    } catch (error) {
+      this.endIfAssertionFailed(error);
+      throw error;
+    }
     this.#phase = phase;
     this.#renewUntilMs = this.#nowMs() + phaseLimitMs(phase, this.#context.config);
   }
@@ -674,6 +685,7 @@ export class Term implements Primary, Holds {
         // `finish` ended it.
         return;
       } catch (error) {
+        this.endIfAssertionFailed(error);
         // After damage the primary steps down.
         if (this.signal.aborted || this.#isShippingOver || hasCode(error, "LocalDamaged")) return;
         if (isKind(error, "fenced") || this.writer.fenced !== undefined) {
@@ -695,10 +707,23 @@ export class Term implements Primary, Holds {
   }
 
   /**
+   * Ends the term at once and reports the problem if `error` comes from a failed assertion. The
+   * assertion becomes the reason of `signal`, so barriers fail with it, and the member stops its
+   * master and starts again. Does nothing for other errors, or if the term has already ended.
+   */
+  endIfAssertionFailed(error: unknown): void {
+    const assertion = failedAssertionIn(error);
+    if (assertion === undefined || this.signal.aborted) return;
+    this.#scope.abort(assertion);
+    this.#context.deps.problems.set("Sync", assertion, `This member ends epoch ${this.epoch}`);
+  }
+
+  /**
    * Ends the term with `LeadershipLost`, logs the reason, and counts the loss in the status. Does
    * nothing if the term has already ended.
    */
   lose(reason: string, cause: unknown): void {
+    this.endIfAssertionFailed(cause);
     if (this.signal.aborted) return;
     const { status, deps, board } = this.#context;
 

@@ -167,6 +167,7 @@ export class ModelShipper implements Shipper {
   fileSet = EMPTY_FILE_SET;
   localFailure: Shipper["localFailure"];
   hasEnded = false;
+  readonly signal = new AbortController().signal;
   isCompacting = false;
 
   constructor(disk: ModelDisk, shipped: number, { writer, problems }: ShipperInput, clock: Clock) {

@@ -1,4 +1,5 @@
 import { basename } from "node:path";
+import { assert, failedAssertionIn, rethrowFailedAssertion } from "../../base/assert.ts";
 import { findFileFault } from "../disk/file-fault.ts";
 import { isUnreadableObject } from "../disk/unreadable-object.ts";
 import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.ts";
@@ -143,9 +144,9 @@ export class DiskFollower implements Follower, VerifiedDisk {
    * the end of the log. Also starts to download announced tables in the background.
    *
    * If an error occurs after entries were read, it returns them although they may not be applied,
-   * unless `signal` has aborted. The next call repeats what failed. It calls `onSnapshotRequired`
-   * if the bucket lacks what it needs, and tries to free space on a full disk. See `Follower.poll`
-   * for the errors.
+   * unless `signal` has aborted or an assertion has failed. The next call repeats what failed. It
+   * calls `onSnapshotRequired` if the bucket lacks what it needs, and tries to free space on a full
+   * disk. See `Follower.poll` for the errors.
    */
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
     return this.#mutex.runExclusive(async () => {
@@ -153,6 +154,9 @@ export class DiskFollower implements Follower, VerifiedDisk {
         await this.#advance(signal);
         this.#prefetcher.update(signal);
       } catch (error) {
+        this.#broken ??= failedAssertionIn(error);
+        rethrowFailedAssertion(error);
+
         // A newer snapshot also helps with an unreadable object. A table that no kept snapshot
         // needs may be deleted long before the entry that refers to it, and a primary that finds a
         // damaged object stores a snapshot that doesn't need it.
@@ -238,6 +242,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
         );
       }
 
+      assert(claim.slot === this.seen.slot + 1, "a claim doesn't follow the last applied entry");
+
       void this.#prefetcher.stop();
       await this.#save();
       await this.#disk.close();
@@ -285,6 +291,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
     for (let count = 0; count < POLL_ENTRIES && bytes < POLL_BYTES; count++) {
       const entry = await this.#stream.next(signal);
       if (entry === undefined) return this.#handleEndOfLog();
+      assert(this.#batches.length === 0, "an entry is read before earlier ones are on the disk");
       this.#unreported.push(entry);
       bytes += entry.size;
       this.advancedMs = this.#deps.replica.clock.monotonicMs();
@@ -426,6 +433,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
     this.#throwIfBroken();
     const { position, epoch } = this.#builder.fileSet;
     if (this.#batches.length > 0 || position.slot === this.#savedSlot) return;
+    assert(position.slot > this.#savedSlot, "the saved state goes back to an earlier slot");
 
     const { replica, store, run } = this.#deps;
     try {

@@ -142,6 +142,8 @@ export interface Shipper {
    * Whether the shipper has stopped for good, so that nothing more can be shipped in this epoch.
    */
   readonly hasEnded: boolean;
+  /** Aborts at that moment, with the reason. If that is a failed assertion, the term must end. */
+  readonly signal: AbortSignal;
   /** Set while rounds keep failing for a reason on this machine, such as an unreadable file. */
   readonly localFailure: LocalFailure | undefined;
   readonly status: ShipStatus;

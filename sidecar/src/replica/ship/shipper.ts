@@ -7,6 +7,7 @@
  *
  * A group is a series of entries that take effect together. README.md has a map of this folder.
  */
+import { assert, failedAssertionIn, rethrowFailedAssertion } from "../../base/assert.ts";
 import { DamageFound } from "./source/damage-found.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { Scope, untilAborted } from "../../base/concurrency/scope.ts";
@@ -200,7 +201,8 @@ export class PrimaryShipper implements Shipper {
 
   /**
    * Runs the rounds of shipping and their background tasks until `finish` is called. Rejects and
-   * shuts the shipper down if `signal` aborts, the writer is fenced or the disk is damaged.
+   * shuts the shipper down if `signal` aborts, the writer is fenced, the disk is damaged or an
+   * assertion fails.
    */
   async run(signal: AbortSignal): Promise<void> {
     const onAbort = (): void => this.#life.abort(signal.reason);
@@ -367,6 +369,7 @@ export class PrimaryShipper implements Shipper {
       await this.#running;
       this.#uploader.progress.startOver();
       await this.#shipTheRest();
+      assert(!this.#appendQueue.isBusy, "shipping finishes with an entry in flight");
       const lastCut = { position: this.writer.position, absent: this.#files.absent };
       this.#master = { name: "Shipped", wasStopped, lastCut };
       this.#coveredSaver.recordCovered(this.#files.coveredManifests);
@@ -465,6 +468,11 @@ export class PrimaryShipper implements Shipper {
   recordOtherEntry(draft: Draft, appended: Appended): void {
     if (draft.kind !== "wal" && draft.kind !== "checkpoint") this.#apply(draft, appended);
     this.#uploader.forgetTrimmed(draft.operations);
+  }
+
+  /** Returns the signal that aborts, with the reason, when the shipper stops for good. */
+  get signal(): AbortSignal {
+    return this.#life.signal;
   }
 
   /**
@@ -613,6 +621,7 @@ export class PrimaryShipper implements Shipper {
 
     try {
       const cut = await this.#cuts.ship();
+      assert(!this.#appendQueue.isInsideGroup, "a round ends inside a group");
       if (cut === undefined) {
         // A checkpoint became required, so the next round must serve these callers.
         this.#barriers.putBack(callers);
@@ -647,6 +656,9 @@ export class PrimaryShipper implements Shipper {
    * is damaged, it first aborts the shipper and reports the damage.
    */
   async #handleFailure(error: unknown, what: string): Promise<void> {
+    this.#abortIfAssertionFailed(error);
+    rethrowFailedAssertion(error);
+
     const damage = await provenDamage(error, this.#master.name === "Running", this.#suspicion);
     if (damage !== undefined) {
       // Abort before the report, so that the member finds that this shipper has ended.
@@ -680,7 +692,10 @@ export class PrimaryShipper implements Shipper {
       // Begin both waits now, so that neither includes the entries of later rounds.
       const stored = this.#appendQueue.stored("Eventually").then(
         () => true,
-        () => false,
+        (error: unknown) => {
+          this.#abortIfAssertionFailed(error);
+          return false;
+        },
       );
       this.#unacknowledgedSinceMs.push(this.#pacer.unseenSinceMs);
       await this.#appendQueue.acknowledged();
@@ -695,8 +710,15 @@ export class PrimaryShipper implements Shipper {
       if (manifests !== undefined) this.#coveredSaver.recordCovered(manifests);
       await this.#files.releaseShipped();
     } catch (error) {
+      this.#abortIfAssertionFailed(error);
       rejectAll(callers, barrierFailed(error));
     }
+  }
+
+  /** Aborts the shipper at once if `error` comes from a failed assertion, which ends the term. */
+  #abortIfAssertionFailed(error: unknown): void {
+    const assertion = failedAssertionIn(error);
+    if (assertion !== undefined) this.#life.abort(assertion);
   }
 
   /**

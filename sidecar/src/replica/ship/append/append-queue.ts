@@ -1,3 +1,4 @@
+import { assert } from "../../../base/assert.ts";
 import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { patchBytes } from "../../../log/format/chunks.ts";
 import type { Operation } from "../../../log/format/entry.ts";
@@ -43,8 +44,8 @@ export interface AppendQueueDeps {
  * With `barrier.waitFor: Standby`, a draft may be sent as a "piece". A piece is acknowledged once
  * the tails of the primary and the successor have it, and reaches the bucket later.
  *
- * An entry fails only if the epoch is fenced or over. Nothing may follow it, so every later call
- * rejects with its error.
+ * An entry fails only if the epoch is fenced or over, or if an assertion fails. Nothing may follow
+ * it, so every later call rejects with its error.
  */
 export class AppendQueue {
   readonly #writer: LogWriter;
@@ -60,6 +61,8 @@ export class AppendQueue {
   #pieces: { readonly entry: SentPiece["entry"]; readonly settled: Promise<void> } | undefined;
   #writes = NO_WRITES;
   #groups = 0;
+  /** The kind of the last draft, if it has announced that more of its group follows. */
+  #openKind: Draft["kind"] | undefined;
   #failure: { readonly error: unknown } | undefined;
 
   constructor(writer: LogWriter, shipped: ShippedFileSet, deps: AppendQueueDeps) {
@@ -88,6 +91,11 @@ export class AppendQueue {
   /** Returns true while a call of `group` runs. The files that it reads must be kept until then. */
   get isGroupOpen(): boolean {
     return this.#groups > 0;
+  }
+
+  /** Returns true if the last draft takes effect only together with a later one. */
+  get isInsideGroup(): boolean {
+    return this.#openKind !== undefined;
   }
 
   /**
@@ -136,7 +144,7 @@ export class AppendQueue {
     // bucket too.
     if (isPiece && this.#entries > 0) await this.idle();
 
-    for (const operation of draft.operations) this.#shipped.apply(operation);
+    this.#admit(draft, isPiece);
     const piece =
       isPiece && !this.signal.aborted ? pieces.offer(draft, this.#deps.uploadDueMs()) : undefined;
     if (draft.kind === "wal") this.#recordWrites(draft, piece !== undefined);
@@ -172,6 +180,23 @@ export class AppendQueue {
   /** Throws the error of the first entry that has failed, if there is one. */
   throwIfFailed(): void {
     if (this.#failure !== undefined) throw this.#failure.error;
+  }
+
+  /**
+   * Asserts that the draft may follow the earlier ones, and applies it to the `ShippedFileSet`. A
+   * failure may leave it partly applied, so nothing can be appended afterwards.
+   */
+  #admit({ kind, more, operations }: Draft, isPiece: boolean): void {
+    try {
+      assert(!isPiece || this.#entries === 0, "a piece overtakes an entry with data");
+      assert(!isPiece || !this.isInsideGroup, "a piece is part of a group");
+      assert((this.#openKind ?? kind) === kind, "a group has entries of two kinds");
+      for (const operation of operations) this.#shipped.apply(operation);
+    } catch (error) {
+      this.#failure ??= { error };
+      throw error;
+    }
+    this.#openKind = more ? kind : undefined;
   }
 
   #recordWrites({ operations }: Draft, isPiece: boolean): void {

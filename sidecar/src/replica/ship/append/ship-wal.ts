@@ -1,3 +1,4 @@
+import { assert } from "../../../base/assert.ts";
 import type { Cut } from "../source/cut.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
 import type { WalChunk } from "../source/wal-file.ts";
@@ -71,11 +72,15 @@ export async function addChunk(
     first === undefined || last === undefined
       ? undefined
       : { database, first: String(first), last: String(last) };
+  let addedEnd = start;
   for await (const { offset, bytes, release } of chunk.parts()) {
+    assert(offset === addedEnd, "the parts of a WAL chunk are not consecutive");
+    addedEnd += bytes.length;
     const { file, access } = chunk;
     const operation = { type: "append" as const, file, ...access, offset, bytes };
     await batcher.add(operation, { sequences, release: release });
     sequences = undefined;
   }
+  assert(addedEnd === end, "the parts of a WAL chunk don't end with its last record");
   deps.onShipped(database, end - start);
 }

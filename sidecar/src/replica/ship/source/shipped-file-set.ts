@@ -1,3 +1,4 @@
+import { assert } from "../../../base/assert.ts";
 import { databaseOf } from "../../../log/format/database-name.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
 import type { Owner } from "../../../base/file-system.ts";
@@ -102,8 +103,12 @@ export class ShippedFileSet {
     return this.#keys.get(sha256)?.key;
   }
 
-  /** Applies an operation to this in-memory list of files. Ignores those that change no file. */
+  /**
+   * Applies an operation to this in-memory list of files. Ignores those that change no file. The
+   * operation must fit the files.
+   */
   apply(operation: Operation): void {
+    if ("file" in operation) assertFits(operation, this.#files.get(operation.file));
     switch (operation.type) {
       case "append":
         this.#set(operation.file, {
@@ -177,6 +182,29 @@ export class ShippedFileSet {
       const known = this.#keys.get(sha256);
       if (known !== undefined && --known.users === 0) this.#keys.delete(sha256);
     }
+  }
+}
+
+/**
+ * Asserts that an operation fits the file as the log has it. Every reader would refuse an entry
+ * that doesn't, and a stored entry can't be taken back. So this is checked before it is sent.
+ */
+function assertFits(
+  operation: Extract<Operation, { file: ReplicatedPath }>,
+  known: ShippedFile | undefined,
+): void {
+  const { file } = operation;
+  if (operation.type === "append") {
+    assert(
+      known === undefined || known.kind === "append",
+      `${file} grows, but is not a WAL or MANIFEST`,
+    );
+    const size = known?.kind === "append" ? known.size : 0;
+    assert(operation.offset === size, `${file} continues at ${operation.offset}, not at ${size}`);
+  } else if (operation.type === "remove") {
+    assert(known !== undefined, `${file} is removed, but is not in the log`);
+  } else {
+    assert(known?.kind !== "append", `${file} is replaced, but can only grow`);
   }
 }
 
