@@ -256,8 +256,9 @@ export class PrimaryShipper implements Shipper {
    */
   async #isUnchanged(cut: Cut): Promise<boolean> {
     // If other barriers wait, something is new. A finish or a restart needs the round itself.
-    if (this.#barriers.hasWaiters || this.#isFinishing || this.#master.name === "Starting")
+    if (this.#barriers.hasWaiters || this.#isFinishing || this.#master.name === "Starting") {
       return false;
+    }
     // If the files can't be measured, the round reports why.
     return !this.#required.cause && (await this.#files.isUnchanged(cut).catch(() => false));
   }
