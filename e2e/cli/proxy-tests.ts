@@ -398,7 +398,7 @@ export function proxyTests(program: () => string): void {
   });
 
   test("TLS passes through, and its replies wait, too", async () => {
-    const { cert, key } = selfSigned();
+    const { cert, key } = await selfSigned();
     const secure = tls.createServer({ cert, key }, (socket) => {
       socket.on("error", () => undefined).pipe(socket);
     });

@@ -1,4 +1,7 @@
-import { generateKeyPairSync, sign } from "node:crypto";
+// oxlint-disable-next-line import/no-unassigned-import -- @peculiar/x509 needs it to be loaded first
+import "reflect-metadata";
+import { KeyObject, subtle } from "node:crypto";
+import { X509CertificateGenerator } from "@peculiar/x509";
 
 /** A PEM certificate and its key. */
 export interface SelfSigned {
@@ -6,46 +9,22 @@ export interface SelfSigned {
   readonly key: string;
 }
 
-/** ecdsa-with-SHA256 */
-const ALGORITHM = der(0x30, Buffer.from("06082a8648ce3d040302", "hex"));
-/** The name of both issuer and subject. It is empty, which is valid. */
-const NAME = der(0x30);
-const VALIDITY = der(0x30, utcTime("000101000000Z"), utcTime("491231235959Z"));
+const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 
 /**
  * Creates a new key and a self-signed certificate, for clients that need no CA: the kubelet doesn't
- * verify certificates, and other members compare the fingerprint. Node.js can't create
- * certificates, so this writes the few fields of X.509 version 1 (RFC 5280, 4.1).
+ * verify certificates, and other members compare the fingerprint.
  */
-export function selfSigned(): SelfSigned {
-  const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
-  const serial = der(0x02, Buffer.from([1]));
-  const subject = publicKey.export({ type: "spki", format: "der" });
-  const content = der(0x30, serial, ALGORITHM, NAME, VALIDITY, NAME, subject);
-  const signature = der(0x03, Buffer.from([0]), sign("sha256", content, privateKey));
-  const text = der(0x30, content, ALGORITHM, signature).toString("base64");
+export async function selfSigned(): Promise<SelfSigned> {
+  const keys = await subtle.generateKey(ALGORITHM, true, ["sign", "verify"]);
+  const certificate = await X509CertificateGenerator.createSelfSigned({
+    keys,
+    signingAlgorithm: ALGORITHM,
+    notBefore: new Date("2000-01-01"),
+    notAfter: new Date("2049-12-31"),
+  });
   return {
-    cert: `-----BEGIN CERTIFICATE-----\n${text.replace(/(.{64})/g, "$1\n")}\n-----END CERTIFICATE-----\n`,
-    key: privateKey.export({ type: "pkcs8", format: "pem" }).toString(),
+    cert: `${certificate.toString("pem")}\n`,
+    key: KeyObject.from(keys.privateKey).export({ type: "pkcs8", format: "pem" }).toString(),
   };
-}
-
-/** Encodes a time of the form YYMMDDhhmmssZ as an ASN.1 UTCTime. */
-function utcTime(text: string): Buffer {
-  return der(0x17, Buffer.from(text));
-}
-
-/**
- * Encodes an ASN.1 value in DER: the tag, the length, and `parts` with up to 65,535 bytes in all.
- */
-function der(tag: number, ...parts: readonly Uint8Array[]): Buffer {
-  const content = Buffer.concat(parts);
-  return Buffer.concat([Buffer.from([tag, ...derLength(content.length)]), content]);
-}
-
-/** Encodes a length in DER. From 128 on, a first byte says how many bytes follow. */
-function derLength(length: number): number[] {
-  if (length < 128) return [length];
-  if (length < 256) return [0x81, length];
-  return [0x82, length >> 8, length];
 }

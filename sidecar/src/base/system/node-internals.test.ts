@@ -98,9 +98,9 @@ test("the flag that the command line sets at run time keeps V8's young generatio
 });
 
 test("an HTTPS agent uses a CA that is changed after its creation", async () => {
-  const identity = selfSigned();
+  const identity = await selfSigned();
   const server = createTlsServer(identity, (socket) => socket.destroy());
-  const transport = new HttpTransport({ ca: selfSigned().cert, maxSockets: 1 });
+  const transport = new HttpTransport({ ca: (await selfSigned()).cert, maxSockets: 1 });
   cleanUps.push(
     () => transport.close(),
     () => server.close(),

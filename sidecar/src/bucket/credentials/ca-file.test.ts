@@ -13,7 +13,7 @@ let folder: string;
 let path: string;
 let clock: ManualClock;
 
-const certificates = { one: selfSigned().cert, two: selfSigned().cert };
+const certificates = { one: (await selfSigned()).cert, two: (await selfSigned()).cert };
 const pem = (name: "one" | "two"): string => certificates[name];
 
 beforeEach(() => {

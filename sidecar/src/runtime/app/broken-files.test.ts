@@ -55,7 +55,7 @@ afterEach(() => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-const { cert } = selfSigned();
+const { cert } = await selfSigned();
 const account = { "ca.crt": cert, token: "token", namespace: "db" };
 const user = { type: "authorized_user", client_id: "a", client_secret: "b", refresh_token: "c" };
 

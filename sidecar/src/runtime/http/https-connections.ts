@@ -7,7 +7,6 @@ import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "../../base/clock.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import type { CertificateFiles, TlsIdentity } from "./certificate-files.ts";
-import { selfSigned } from "../../base/self-signed.ts";
 
 const HANDSHAKE_MS_MAX = 10_000;
 const RELOAD_EVERY_MS = 10_000;
@@ -20,7 +19,7 @@ const RELOAD_EVERY_MS = 10_000;
 export class HttpsConnections {
   readonly server: Server;
   readonly #files: Pick<CertificateFiles, "current">;
-  #identity = makePlaceholderIdentity();
+  #identity: TlsIdentity | undefined;
   /** Connections that were accepted with the current certificate and CA. */
   #current = new WeakSet<Socket>();
 
@@ -64,8 +63,9 @@ export class HttpsConnections {
    * open connections outdated.
    */
   async #reload(): Promise<void> {
-    const identity = await this.#files.current();
-    if (identity === undefined || isDeepStrictEqual(identity, this.#identity)) return;
+    const identity =
+      (await this.#files.current()) ?? this.#identity ?? (await makePlaceholderIdentity());
+    if (isDeepStrictEqual(identity, this.#identity)) return;
     this.#identity = identity;
     this.server.setSecureContext(this.#context());
     this.#current = new WeakSet();
@@ -85,7 +85,9 @@ export class HttpsConnections {
  * loaded. No client certificate is valid with it, because only this process has the CA's key.
  * Without `ca`, Node.js would trust the public CAs.
  */
-function makePlaceholderIdentity(): TlsIdentity {
-  const own = selfSigned();
+async function makePlaceholderIdentity(): Promise<TlsIdentity> {
+  // The library behind it takes 8 MB in each thread that loads it, and is rarely needed here.
+  const { selfSigned } = await import("../../base/self-signed.ts");
+  const own = await selfSigned();
   return { ...own, ca: own.cert };
 }

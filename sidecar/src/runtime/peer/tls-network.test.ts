@@ -224,10 +224,11 @@ test("a member that stops ends its connections, and leaves no timer", async () =
 });
 
 test("a standby refuses another certificate", async () => {
+  const identity = await selfSigned();
   const impostor = createServer((socket) => {
     socket.once("readable", () => {
       socket.read(KNOCK_BYTES);
-      new TLSSocket(socket, { isServer: true, ...selfSigned() }).on("error", () => undefined);
+      new TLSSocket(socket, { isServer: true, ...identity }).on("error", () => undefined);
     });
   });
   const to = { address: await serve(impostor), fingerprint: "0".repeat(64) };

@@ -6,7 +6,7 @@ import type { Clock } from "../../base/clock.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { PeerConnection, PeerEndpoint, PeerNetwork } from "../../base/peer-network.ts";
-import { selfSigned } from "../../base/self-signed.ts";
+import { selfSigned, type SelfSigned } from "../../base/self-signed.ts";
 import { ConnectionLimit } from "../../base/serving/connection-limit.ts";
 import { EVERYWHERE, formatAddress, parseAddress, type Address } from "../config/address.ts";
 import { listen } from "../config/listen.ts";
@@ -73,8 +73,7 @@ export class TlsNetwork implements PeerNetwork {
     | undefined;
   #address = "";
 
-  private constructor(deps: TlsNetworkDeps) {
-    const identity = selfSigned();
+  private constructor(identity: SelfSigned, deps: TlsNetworkDeps) {
     this.#deps = deps;
     this.#fingerprint = fingerprintOf(new X509Certificate(identity.cert));
     this.#knocks = new KnockCheck(this.#fingerprint);
@@ -89,7 +88,7 @@ export class TlsNetwork implements PeerNetwork {
    * at `address`. Throws `AddressInUse` or `ConfigInvalid`.
    */
   static async listen(address: Address, deps: TlsNetworkDeps): Promise<TlsNetwork> {
-    const network = new TlsNetwork(deps);
+    const network = new TlsNetwork(await selfSigned(), deps);
     await network.#listen(address);
     return network;
   }
