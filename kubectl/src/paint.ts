@@ -1,8 +1,11 @@
-/** The ANSI codes of the colors and text styles. */
-const codes = { red: 31, green: 32, yellow: 33, blue: 34, magenta: 35, cyan: 36, bold: 1, dim: 2 };
+import picocolors from "picocolors";
+import wrapAnsi from "wrap-ansi";
+
+// Not `util.styleText`, which Node.js 20 has only from 20.12 on.
+const styles = picocolors.createColors(true);
 
 /** A color or text style of the terminal. */
-export type Colour = keyof typeof codes;
+export type Colour = "red" | "green" | "yellow" | "blue" | "magenta" | "cyan" | "bold" | "dim";
 
 /** Returns the text in a color if the output supports colors, and otherwise unchanged. */
 export type Paint = (colour: Colour, text: string) => string;
@@ -10,7 +13,7 @@ export type Paint = (colour: Colour, text: string) => string;
 /** Returns the text unchanged, for output without colors. */
 export const plain: Paint = (_colour, text) => text;
 /** Returns the text between the ANSI escape codes for a color. */
-export const coloured: Paint = (colour, text) => `\u001B[${codes[colour]}m${text}\u001B[0m`;
+export const coloured: Paint = (colour, text) => styles[colour](text);
 
 /**
  * Wraps text at whitespace, so that each line fits into `width` columns after `indent`. A longer
@@ -18,17 +21,8 @@ export const coloured: Paint = (colour, text) => `\u001B[${codes[colour]}m${text
  * except the first.
  */
 export function wrap(text: string, width: number, indent: string): string {
-  const lines: string[] = [];
-  let line = "";
-  for (const word of text.split(/\s+/)) {
-    if (line !== "" && line.length + 1 + word.length > width - indent.length) {
-      lines.push(line);
-      line = word;
-    } else {
-      line = line === "" ? word : `${line} ${word}`;
-    }
-  }
-  return [...lines, line].join(`\n${indent}`);
+  const oneLine = text.replaceAll(/\s+/g, " ");
+  return wrapAnsi(oneLine, width - indent.length).replaceAll("\n", `\n${indent}`);
 }
 
 /** Matches a kubectl command after a colon, up to the end of its sentence or of the text. */

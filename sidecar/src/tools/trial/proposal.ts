@@ -1,5 +1,6 @@
 /** Builds the YAML that `metamaster init` writes: a configuration file, or a MetaMasterCluster. */
 import { Document, isMap, isScalar, isSeq } from "yaml";
+import wrapAnsi from "wrap-ansi";
 import { GROUP, VERSION } from "../../../../api/src/group.ts";
 import { itemsOf, fieldsOf, isObject } from "../../base/text/json.ts";
 import { isLoopback } from "../../runtime/config/address.ts";
@@ -11,7 +12,7 @@ import type { Observation } from "./watch.ts";
 
 type Settings = Readonly<Record<string, unknown>>;
 
-const COMMENT_COLUMNS = 94;
+const COMMENT_COLUMNS = 95;
 /** Settings that have the same name and form in a resource. */
 const IN_SPEC = ["durability", "barrier", "restoreInPlace", "exclude", "databases", "health"];
 const PEER_EXAMPLE = " peer:\n   address: 10.0.0.5:8399";
@@ -166,9 +167,8 @@ function annotate(map: unknown, comments: Record<string, string[]>, proposal: Pr
 
 /** Wraps paragraphs into the lines of a YAML comment. The YAML library adds the `#`. */
 function comment(paragraphs: readonly string[]): string {
-  const line = new RegExp(`\\S.{0,${COMMENT_COLUMNS}}(?=\\s|$)|\\S+`, "g");
   return paragraphs
-    .flatMap((text) => text.match(line) ?? [])
-    .map((text) => ` ${text}`)
+    .flatMap((text) => wrapAnsi(text, COMMENT_COLUMNS).split("\n"))
+    .map((line) => ` ${line}`)
     .join("\n");
 }
