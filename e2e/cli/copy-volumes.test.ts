@@ -236,7 +236,7 @@ describe("an obstacle gives a clear error, and no data on either side changes", 
       "too little space",
       "mount -o remount,size=2m new/",
       "CopyTargetTooSmall",
-      /needs 2.88 MiB, .* only 2.00 MiB/,
+      /needs 2.88 MiB, .* only 2 MiB/,
     ],
     ["too few inodes", "mount -o remount,nr_inodes=8 new/", "CopyTargetTooSmall", /inodes/],
     ["a volume without fsGroup", "chown 0:0 new/", "FileDenied", /write to .*denied/],
@@ -407,7 +407,7 @@ describe("a member refuses an unfinished copy, and a repeat completes it", () =>
       const result = await job.result;
 
       expect(errorOf(result)).toMatchObject({ code });
-      expect(result.err).toMatch(/^Copied 1.00 MiB of 2.86 MiB/m);
+      expect(result.err).toMatch(/^Copied 1 MiB of 2.86 MiB/m);
       expect(shell("find new/ -type f")).toBe("");
       await expectRefusedUntilRepeated();
     });

@@ -6,6 +6,7 @@ import {
   formatDuration,
   formatSize,
   parseSize,
+  parseTime,
 } from "./units.ts";
 
 test.each([
@@ -36,6 +37,10 @@ test.each([
   expect(parseSize(text)).toBe(bytes);
 });
 
+test("24:00 is the end of a day", () => {
+  expect(parseTime("2026-05-04T24:00:00Z")).toBe(Date.UTC(2026, 4, 5));
+});
+
 test("what is written reads back as the same", () => {
   for (const ms of [0, 1, 1500, 60_000, 90_000, 86_400_000]) {
     expect(parseDuration(formatDuration(ms))).toBe(ms);
@@ -46,13 +51,13 @@ test("what is written reads back as the same", () => {
   expect(formatDuration(90_000)).toBe("90s");
 });
 
-test("people get three digits", () => {
+test("people get at most three digits", () => {
   expect([0, 999, 1536, 123_456_789, 5 * 1024 ** 3].map(approximateSize)).toEqual([
     "0 B",
     "999 B",
-    "1.50 KiB",
+    "1.5 KiB",
     "118 MiB",
-    "5.00 GiB",
+    "5 GiB",
   ]);
   expect([0.42, 12.3, 200, 7500].map(approximateDuration)).toEqual([
     "0.4 s",

@@ -1,3 +1,5 @@
+import prettyBytes from "pretty-bytes";
+
 const durationUnits = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const;
 const sizeUnits = { B: 1, KiB: 1024, MiB: 1024 ** 2, GiB: 1024 ** 3, TiB: 1024 ** 4 } as const;
 
@@ -16,6 +18,8 @@ export function parseSize(text: string): number | undefined {
  * the text has another form, lacks the time zone, or names a date that doesn't exist.
  */
 export function parseTime(text: string): number | undefined {
+  // Not `z.iso.datetime`, which rejects `T24:00:00Z`. A member whose settings have such a time
+  // would not start.
   if (!/^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:\d{2})$/.test(text)) {
     return undefined;
   }
@@ -37,6 +41,7 @@ export function formatSize(bytes: number): string {
 
 /**
  * Writes `value` in the largest of `units` that divides it exactly, or else in the unit `smallest`.
+ * The text must parse back to the same value, whereas libraries round it or mix units.
  */
 function format(value: number, units: Readonly<Record<string, number>>, smallest: string): string {
   const fitting = Object.entries(units).findLast(
@@ -46,18 +51,16 @@ function format(value: number, units: Readonly<Record<string, number>>, smallest
   return `${value / factor}${unit}`;
 }
 
-/** Rounds a size for people to read: `1.50 GiB`. */
+/** Rounds a size for people to read: `1.5 GiB`. Throws a TypeError if `bytes` is not finite. */
 export function approximateSize(bytes: number): string {
-  const [unit, factor] = Object.entries(sizeUnits).findLast(([, each]) => bytes >= each) ?? [
-    "B",
-    1,
-  ];
-  const value = bytes / factor;
-  const rounded = unit === "B" || value >= 100 ? Math.round(value) : value.toPrecision(3);
-  return `${rounded} ${unit}`;
+  return prettyBytes(Math.round(bytes), { binary: true });
 }
 
-/** Rounds a duration for people to read: `0.4 s`, `12 s`, `3 min 20 s`, `2 h 5 min`. */
+/**
+ * Rounds a duration for people to read: `0.4 s`, `12 s`, `3 min 20 s`, `2 h 5 min`. The manual
+ * shows this form, which `pretty-ms` can't print. That library also doesn't support the plugin's
+ * Node.js 20.
+ */
 export function approximateDuration(seconds: number): string {
   if (seconds < 10) return `${seconds.toFixed(1)} s`;
   const whole = Math.round(seconds);

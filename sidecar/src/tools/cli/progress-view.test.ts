@@ -21,7 +21,7 @@ test("prints a line every few seconds with rate and time left, and one at the en
   clock.advance(1000);
   progress.report("tables", 10 * MIB, 100 * MIB);
   progress.report("tables", 11 * MIB, 100 * MIB);
-  expect(lines).toEqual(["tables: 10.0 MiB of 100 MiB, 2.00 MiB/s, 45 s left"]);
+  expect(lines).toEqual(["tables: 10 MiB of 100 MiB, 2 MiB/s, 45 s left"]);
   clock.advance(1000);
   progress.report("tables", 100 * MIB, 100 * MIB);
   expect(lines.at(-1)).toBe("tables: 100 MiB of 100 MiB, 16.7 MiB/s, took 6.0 s");
@@ -33,17 +33,17 @@ test("never shows a negative rate, and forgets a slow start", () => {
   progress.report("tables", 50 * MIB, 100 * MIB);
   clock.advance(5000);
   progress.report("tables", 20 * MIB, 100 * MIB);
-  expect(lines).toEqual(["tables: 20.0 MiB of 100 MiB"]);
+  expect(lines).toEqual(["tables: 20 MiB of 100 MiB"]);
   clock.advance(5000);
   progress.report("tables", 30 * MIB, 100 * MIB);
-  expect(lines.at(-1)).toBe("tables: 30.0 MiB of 100 MiB, 2.00 MiB/s, 35 s left");
+  expect(lines.at(-1)).toBe("tables: 30 MiB of 100 MiB, 2 MiB/s, 35 s left");
   clock.advance(600_000);
   progress.report("tables", 30 * MIB, 100 * MIB);
   for (let done = 31; done <= 60; done++) {
     clock.advance(1000);
     progress.report("tables", done * MIB, 100 * MIB);
   }
-  expect(lines.at(-1)).toBe("tables: 60.0 MiB of 100 MiB, 1.00 MiB/s, 40 s left");
+  expect(lines.at(-1)).toBe("tables: 60 MiB of 100 MiB, 1 MiB/s, 40 s left");
 });
 
 test("prints nothing for a phase that ends at once", () => {
@@ -72,7 +72,7 @@ test("redraws a bar on a terminal, and ends its line", () => {
   clock.advance(1000);
   progress.report("upload", MIB, 4 * MIB);
   expect(lines).toEqual([
-    "\u001b[2Kupload [======                  ]  25% 1.00 MiB of 4.00 MiB, 1.00 MiB/s, 3.0 s left\r",
+    "\u001b[2Kupload [======                  ]  25% 1 MiB of 4 MiB, 1 MiB/s, 3.0 s left\r",
   ]);
   clock.advance(50);
   progress.report("upload", 2 * MIB, 4 * MIB);

@@ -351,8 +351,8 @@ function tableRows({ firstUpload, tableLagBytes, tableSecondsLeft }: Fields): Ro
       ? `, about ${approximateDuration(tableSecondsLeft)} left`
       : "";
   if (isObject(firstUpload)) {
-    const done = approximateSize(Number(firstUpload["doneBytes"]));
-    const total = approximateSize(Number(firstUpload["totalBytes"]));
+    const done = approximateSize(Number(firstUpload["doneBytes"] ?? 0));
+    const total = approximateSize(Number(firstUpload["totalBytes"] ?? 0));
     const effect = "Until the first upload ends, no write is durable and no barrier returns.";
     return [["UPLOADING", `${done} of ${total}${left}. ${effect}`]];
   }
