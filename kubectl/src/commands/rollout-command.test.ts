@@ -67,3 +67,32 @@ test.each<[Facts, string]>([
     expect(await result.then((code) => `exit code ${code}`, String)).toContain(expected);
   },
 );
+
+test("`rollout undo` restores a changed field, and removes an added one", async () => {
+  const proven = rendering("old");
+  const cluster = restarted("old");
+  const { template } = cluster.spec;
+  const containers = template.spec.containers.map((each) => ({ ...each, image: "broken" }));
+  const changed = { ...template, spec: { ...template.spec, containers, hostname: "added" } };
+  const get = async (path: string) =>
+    path.includes("/statefulsets/")
+      ? { metadata: { annotations: renderedAnnotation(proven) } }
+      : { ...cluster, spec: { ...cluster.spec, template: changed } };
+  const patches: unknown[] = [];
+  const context = {
+    api: async () => ({ get, patch: (_path: string, patch: unknown) => patches.push(patch) }),
+    printResult: () => undefined,
+  } as unknown as CommandContext;
+
+  await rolloutCommand(context, "undo", "meta", { timeout: 0 });
+
+  expect(patches).toEqual([
+    {
+      metadata: { annotations: { [RESTARTED_ANNOTATION]: "old" } },
+      spec: {
+        template: { spec: { containers: template.spec.containers, hostname: null } },
+        update: { paused: false },
+      },
+    },
+  ]);
+});

@@ -1,4 +1,5 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
+import mergePatch from "json-merge-patch";
 import { RESTARTED_ANNOTATION } from "../../../api/src/labels.ts";
 import { findCondition, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import {
@@ -16,7 +17,6 @@ import { clusterPath, findCluster } from "../find-cluster.ts";
 import type { KubeApi } from "../kube-api.ts";
 import { TimeLimit } from "../time-limit.ts";
 import { switchoverCommand, restartCommand } from "./change-commands.ts";
-import { isObject } from "../../../sidecar/src/base/text/json.ts";
 
 const POLL_MS = 1000;
 
@@ -191,7 +191,10 @@ async function undo({ context, api, cluster }: Request): Promise<number> {
     metadata: {
       annotations: { [RESTARTED_ANNOTATION]: target.restartedAt ?? null },
     },
-    spec: { ...mergePatch(sourceOf(cluster).spec, target.spec), update: { paused: false } },
+    spec: {
+      ...mergePatch.generate(sourceOf(cluster).spec, target.spec),
+      update: { paused: false },
+    },
   });
   context.printResult(
     { undone: true },
@@ -199,16 +202,4 @@ async function undo({ context, api, cluster }: Request): Promise<number> {
       `The spec of ${name} has the previous pod template again. Change your manifest too, or the next apply repeats the rollout.`,
   );
   return exitCodes.ok;
-}
-
-/** Builds a JSON merge patch that turns `from` into `to`. Fields that `to` lacks become null. */
-function mergePatch(from: unknown, to: unknown): Record<string, unknown> {
-  const present = isObject(from) ? from : {};
-  const wanted = isObject(to) ? to : {};
-  return Object.fromEntries(
-    Object.keys({ ...present, ...wanted }).map((key) => {
-      const value = wanted[key];
-      return [key, isObject(value) ? mergePatch(present[key], value) : (value ?? null)];
-    }),
-  );
 }

@@ -1,4 +1,5 @@
 /** The output of `metamaster init` and `metamaster drill`, which both run the master as a trial. */
+import * as shlex from "shlex";
 import { MetaMasterError } from "../../base/errors.ts";
 import { ownNameIn } from "../trial/own-names.ts";
 import { formatAddress, isLoopback, parseListenAddress } from "../../runtime/config/address.ts";
@@ -193,7 +194,7 @@ export interface NextSteps {
  */
 export function nextStepsText({ file, command, proxies, firstUpload }: NextSteps): string {
   const config = file === DEFAULT_CONFIG_FILE ? [] : ["--config", file];
-  const words = ["metamaster", "run", ...config, "--", ...command].map(quoteForShell);
+  const commandLine = shlex.join(["metamaster", "run", ...config, "--", ...command]);
   return [
     ...proxies.map(({ listen, master }) => {
       const { host = "", port } = parseListenAddress(listen) ?? {};
@@ -204,13 +205,6 @@ export function nextStepsText({ file, command, proxies, firstUpload }: NextSteps
     }),
     `Nothing is replicated yet. Run this here first. ${firstUpload}`,
     `Then copy ${file} to the other machines, and run the same there:`,
-    `\n  ${words.join(" ")}`,
+    `\n  ${commandLine}`,
   ].join("\n");
-}
-
-/** Returns a word as a shell needs it: in single quotes if it has any special character. */
-function quoteForShell(word: string): string {
-  if (/^[\w@%+=:,./-]+$/.test(word)) return word;
-  const escaped = word.replaceAll("'", String.raw`'\''`);
-  return `'${escaped}'`;
 }

@@ -1,3 +1,4 @@
+import * as shlex from "shlex";
 import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import type { Clock } from "../../base/clock.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
@@ -229,9 +230,7 @@ export class UiSession {
 
 /** Joins words into a shell command line, and quotes those with special characters. */
 function shellText(words: readonly string[]): string {
-  return words
-    .map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`))
-    .join(" ");
+  return words.map(shlex.quote).join(" ");
 }
 
 type Answer<T> = { readonly value: T } | { readonly error: string };
