@@ -1,3 +1,5 @@
+import pMap from "p-map";
+
 /**
  * Runs `work` for each of `items` in their order, at most `parallel` at a time. The first failure
  * aborts the signal of the running calls, and is thrown once they have settled. If `signal` aborts,
@@ -11,24 +13,20 @@ export async function eachParallel<T>(
 ): Promise<void> {
   const stop = new AbortController();
   const inner = AbortSignal.any([signal, stop.signal]);
-  const iterator = items[Symbol.iterator]();
   const failures: unknown[] = [];
 
-  const worker = async (): Promise<void> => {
-    for (;;) {
-      if (inner.aborted) return;
-      const { done, value } = iterator.next();
-      if (done === true) return;
-      try {
-        await work(value, inner);
-      } catch (error) {
-        failures.push(error);
-        stop.abort(error);
-      }
+  // If `pMap` saw the failure or the signal, it would reject while other calls still run.
+  const attempt = async (item: T): Promise<void> => {
+    if (inner.aborted) return;
+    try {
+      await work(item, inner);
+    } catch (error) {
+      failures.push(error);
+      stop.abort(error);
     }
   };
 
-  await Promise.all(Array.from({ length: parallel }, worker));
+  await pMap(items, attempt, { concurrency: parallel });
   signal.throwIfAborted();
   if (failures.length > 0) throw failures[0];
 }

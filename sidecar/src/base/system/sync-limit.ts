@@ -1,10 +1,9 @@
-import { Semaphore } from "../concurrency/semaphore.ts";
+import pLimit from "p-limit";
 
 /** The default size of libuv's thread pool, which runs all of Node's file calls and compression. */
 const POOL_THREADS = 4;
 
-const syncs = new Semaphore(POOL_THREADS - 1);
-const NEVER_ABORTED = new AbortController().signal;
+const syncs = pLimit(POOL_THREADS - 1);
 
 /**
  * Runs `sync`, a call of fsync or fdatasync, but never on the last free thread of the pool.
@@ -13,5 +12,5 @@ const NEVER_ABORTED = new AbortController().signal;
  * took all threads, the primary could no longer read those writes, ship them, or renew its lease.
  */
 export function limitSync(sync: () => Promise<void>): Promise<void> {
-  return syncs.use(NEVER_ABORTED, sync);
+  return syncs(sync);
 }
