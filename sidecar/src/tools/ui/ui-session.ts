@@ -216,8 +216,8 @@ export class UiSession {
       const plan = this.#source.command("restore", ["--in-place", "--slot", String(slot)]);
       return {
         ...step,
-        restore: refusal === undefined ? shellText(plan) : undefined,
-        list: shellText(this.#source.command("changes", ["--after", cursor, "--op", "delete"])),
+        restore: refusal === undefined ? shlex.join(plan) : undefined,
+        list: shlex.join(this.#source.command("changes", ["--after", cursor, "--op", "delete"])),
       };
     };
     return {
@@ -226,11 +226,6 @@ export class UiSession {
       steps: steps.map(withCommands),
     };
   }
-}
-
-/** Joins words into a shell command line, and quotes those with special characters. */
-function shellText(words: readonly string[]): string {
-  return words.map(shlex.quote).join(" ");
 }
 
 type Answer<T> = { readonly value: T } | { readonly error: string };
