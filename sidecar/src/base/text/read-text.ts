@@ -1,6 +1,9 @@
 /**
  * Reads the body of an HTTP message as UTF-8. Stops and returns undefined as soon as the body
  * exceeds `bytesMax`.
+ *
+ * `get-stream` would destroy the socket of such a request, so that its client would get a reset
+ * instead of the status 413.
  */
 export async function readText(
   body: AsyncIterable<Uint8Array>,

@@ -1,4 +1,6 @@
 import type { IncomingMessage } from "node:http";
+import { pipeline } from "node:stream";
+import split from "split2";
 import type { Clock } from "../../base/clock.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import { tryParseJson, field, isObject } from "../../base/text/json.ts";
@@ -11,12 +13,11 @@ export interface WatchEvent {
   readonly object: Readonly<Record<string, unknown>>;
 }
 
-const lineBytesMax = 4 << 20;
-const newline = 10;
+const lineLengthMax = 4 << 20;
 
 /**
  * Yields the events in the response to a watch, which has one JSON object per line. Destroys the
- * response at the end. Throws `KubeTimeout` if the server sends nothing for `silentMs`.
+ * response at the end. Throws `KubeTimeout` if the server sends no event for `silentMs`.
  */
 export async function* watchEvents(
   call: KubeCall,
@@ -27,7 +28,6 @@ export async function* watchEvents(
     signal,
   }: { readonly clock: Clock; readonly silentMs: number; readonly signal: AbortSignal },
 ): AsyncGenerator<WatchEvent> {
-  let rest: Buffer = Buffer.alloc(0);
   const silence = new Scope();
   silence.signal.addEventListener("abort", () => answer.destroy(silence.signal.reason));
   const restartTimeout = (): void =>
@@ -35,19 +35,12 @@ export async function* watchEvents(
   restartTimeout();
 
   try {
-    const source: AsyncIterable<Buffer> = answer;
-    for await (const chunk of source) {
+    // The loop gets the errors of both streams.
+    const lines = pipeline(answer, split({ maxLength: lineLengthMax }), () => undefined);
+    for await (const line of lines) {
       restartTimeout();
-      rest = rest.length === 0 ? chunk : Buffer.concat([rest, chunk]);
-      for (let end = rest.indexOf(newline); end >= 0; end = rest.indexOf(newline)) {
-        const line = rest.subarray(0, end).toString();
-        rest = rest.subarray(end + 1);
-        signal.throwIfAborted();
-        yield parseEvent(call, line);
-      }
-      if (rest.length > lineBytesMax) {
-        throw unexpectedResponse(call, `has a line of more than ${lineBytesMax} bytes`);
-      }
+      signal.throwIfAborted();
+      yield parseEvent(call, line);
     }
   } finally {
     silence.close();

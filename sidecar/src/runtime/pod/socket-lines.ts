@@ -7,6 +7,9 @@ const BUFFERED_BYTES_MAX = 16 * 1024;
  * Calls `onLine` for each complete line that arrives. Destroys the stream if more than 16 KiB are
  * buffered, because a line never ends or the peer reads no answers. An error only closes the
  * stream, because it is normal for a killed process to reset its connection.
+ *
+ * `split2` and `node:readline` also emit the unfinished last line of a stream. The watchdog must
+ * never act on a part of a message, such as the first digits of a PID.
  */
 export function readLines(stream: Duplex, onLine: (line: string) => void): void {
   let rest = "";
