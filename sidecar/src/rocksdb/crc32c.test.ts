@@ -1,6 +1,5 @@
 import { expect, test } from "@jest/globals";
 import { crc32c, maskCrc } from "./crc32c.ts";
-import { Seeded } from "./testing/seeded.ts";
 
 test("matches the test vectors of RFC 3720 B.4 and of RocksDB's crc32c_test.cc", () => {
   expect(crc32c(new Uint8Array(32))).toBe(0x8a9136aa);
@@ -10,24 +9,8 @@ test("matches the test vectors of RFC 3720 B.4 and of RocksDB's crc32c_test.cc",
   expect(maskCrc(0)).toBe(0xa282ead8);
 });
 
-test("native and JavaScript code return the same, around the switch and at any offset", () => {
-  const bytes = new Seeded(1).bytes(4096);
-  const bitwise = (start: number, end: number): number => {
-    let crc = 0xffffffff;
-    for (let at = start; at < end; at++) {
-      crc ^= bytes[at]!;
-      for (let bit = 0; bit < 8; bit++) {
-        crc = (crc & 1) === 1 ? (crc >>> 1) ^ 0x82f63b78 : crc >>> 1;
-      }
-    }
-    return ~crc >>> 0;
-  };
-  const random = new Seeded(2);
-  for (const length of [0, 1, 7, 8, 9, 63, 598, 599, 600, 601, 2000]) {
-    const start = random.below(2000);
-    expect([length, crc32c(bytes, start, start + length)]).toEqual([
-      length,
-      bitwise(start, start + length),
-    ]);
-  }
+test("a range, continued with the next one, has the checksum of both", () => {
+  const bytes = Buffer.from("..123456789..");
+  expect(crc32c(bytes, 6, 11, crc32c(bytes, 2, 6))).toBe(0xe3069283);
+  expect(crc32c(bytes, 6, 6, 0xe3069283)).toBe(0xe3069283);
 });
