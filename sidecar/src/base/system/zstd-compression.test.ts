@@ -6,8 +6,8 @@ import { ZstdCompression } from "./zstd-compression.ts";
 const zstd = new ZstdCompression();
 
 describe.each([
-  ["in line", 1000],
-  ["in the thread pool", 1_000_000],
+  ["with a small input", 1000],
+  ["with a large input", 1_000_000],
 ])("zstd %s", (_name, size) => {
   const bytes = randomBytes(size);
 

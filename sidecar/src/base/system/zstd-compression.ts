@@ -1,21 +1,13 @@
-import {
-  constants,
-  zstdCompress,
-  zstdDecompress,
-  zstdDecompressSync,
-  type ZstdOptions,
-} from "node:zlib";
+import { promisify } from "node:util";
+import { constants, zstdCompress, zstdDecompress, type ZstdOptions } from "node:zlib";
 import type { Compression } from "../compression.ts";
 import { frameLength, storedBlock, storeFrame } from "../stored-frame.ts";
-import { ZstdFrames } from "../zstd-frames.ts";
 import { MetaMasterError, messageOf } from "../errors.ts";
+import { freeMemory } from "./free-memory.ts";
 import { errnoOf } from "./node-file-errors.ts";
 
-/**
- * Frames up to this size are decompressed in the main thread, which takes 0.05 ms instead of 0.3 ms
- * (Node 24, 2 cores). A restore reads many of them.
- */
-const SYNC_BYTES_MAX = 16 * 1024;
+const compressFrame = promisify(zstdCompress);
+const decompressFrame = promisify(zstdDecompress);
 
 /**
  * The largest output chunk, which holds the whole body of a log entry. Each chunk is a round trip
@@ -25,7 +17,7 @@ const SYNC_BYTES_MAX = 16 * 1024;
 const CHUNK_BYTES_MAX = 9 * 1024 * 1024;
 
 /**
- * Smaller inputs are stored as they are: compressing them takes 0.05 ms while a writer waits, and a
+ * Smaller inputs are stored as they are: compressing them takes 0.2 ms while a writer waits, and a
  * store charges by the request.
  */
 const COMPRESSED_BYTES_MIN = 4 * 1024;
@@ -54,10 +46,9 @@ interface ZstdConfig {
   readonly level: number;
 }
 
-/** Implements `Compression` with node:zlib. Large inputs run in the thread pool. */
+/** Implements `Compression` with node:zlib, in the thread pool. */
 export class ZstdCompression implements Compression {
   readonly #options: ZstdOptions;
-  readonly #frames: ZstdFrames;
   /** How many more inputs stay uncompressed before compression is tried again. */
   #toStore = 0;
 
@@ -68,18 +59,12 @@ export class ZstdCompression implements Compression {
         [constants.ZSTD_c_checksumFlag]: 1,
       },
     };
-    this.#frames = new ZstdFrames(this.#options);
   }
 
   /** Returns `bytes` as one zstd frame in a new buffer. */
   async compress(bytes: Uint8Array): Promise<Uint8Array> {
-    return new Promise((resolve, reject) => {
-      zstdCompress(
-        bytes,
-        { ...this.#options, chunkSize: compressedBytesMax(bytes.length) },
-        (error, result) => (error === null ? resolve(result) : reject(error)),
-      );
-    });
+    const chunkSize = compressedBytesMax(bytes.length);
+    return await compressFrame(bytes, { ...this.#options, chunkSize });
   }
 
   /**
@@ -95,7 +80,13 @@ export class ZstdCompression implements Compression {
       return storeFrame(parts, target);
     }
 
-    const length = await this.#frames.compress(parts, target);
+    const whole = Buffer.concat(parts);
+    const frame = await this.compress(whole);
+    const { length } = frame;
+    target.set(frame);
+    freeMemory(whole);
+    freeMemory(frame);
+
     if (length > bytes * (1 - MIN_SAVING)) this.#toStore = STORED_IN_A_ROW;
     return length;
   }
@@ -105,8 +96,8 @@ export class ZstdCompression implements Compression {
    * is damaged, is followed by other bytes, or expands to more than `maxBytes`.
    */
   async decompress(bytes: Uint8Array, maxBytes: number): Promise<Uint8Array> {
-    // Bypass zstd if possible, because starting it takes longer than all other work on a small
-    // entry.
+    // Bypass zstd if possible. A call takes 0.12 ms of CPU time, so a member that catches up on
+    // 100,000 small entries would need 15 s instead of 3 s.
     const stored = storedBlock(bytes);
     if (stored !== undefined && stored.length <= maxBytes) return Buffer.from(stored);
 
@@ -119,7 +110,12 @@ export class ZstdCompression implements Compression {
 
     let content: Buffer;
     try {
-      content = await decompressFrame(bytes, maxBytes);
+      content = await decompressFrame(bytes, {
+        // zlib refuses a limit of 0, and chunks below 64 bytes.
+        maxOutputLength: Math.max(1, maxBytes),
+        chunkSize: Math.max(64, Math.min(CHUNK_BYTES_MAX, maxBytes + 1)),
+        params: { [constants.ZSTD_d_windowLogMax]: WINDOW_LOG_MAX },
+      });
     } catch (error) {
       throw corrupt(explain(error, maxBytes), bytes.length, error);
     }
@@ -129,24 +125,6 @@ export class ZstdCompression implements Compression {
     }
     return content;
   }
-}
-
-/** Decompresses one frame, in the thread pool if it is large. Throws zlib's errors. */
-async function decompressFrame(bytes: Uint8Array, maxBytes: number): Promise<Buffer> {
-  const options = {
-    // zlib refuses a limit of 0.
-    maxOutputLength: Math.max(1, maxBytes),
-    params: { [constants.ZSTD_d_windowLogMax]: WINDOW_LOG_MAX },
-  };
-  if (bytes.length <= SYNC_BYTES_MAX) return zstdDecompressSync(bytes, options);
-
-  // zlib refuses chunks below 64.
-  const chunkSize = Math.max(64, Math.min(CHUNK_BYTES_MAX, maxBytes + 1));
-  return await new Promise((resolve, reject) => {
-    zstdDecompress(bytes, { ...options, chunkSize }, (error, output) =>
-      error === null ? resolve(output) : reject(error),
-    );
-  });
 }
 
 /** Returns why zlib could not decompress a frame, as a phrase for an error message. */
