@@ -61,6 +61,10 @@ export class SecureAgent extends HttpsAgent {
 /**
  * Sends HTTP requests over keep-alive connections. It neither retries nor follows redirects, and a
  * request can be aborted at any time.
+ *
+ * It uses Node's agents, because `undici` can't limit its idle connections. If a firewall drops
+ * them after a burst, all three attempts of a hedged request hang there, and the lease can expire.
+ * `undici` also takes about 25 MB, and its version 8 needs Node.js 22.19.
  */
 export class HttpTransport {
   readonly #http: Agent;

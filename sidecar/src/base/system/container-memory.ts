@@ -9,7 +9,8 @@ const CGROUPS = [
 /**
  * Returns how many bytes this container's processes can still allocate, or Infinity without a
  * limit. Unlike `process.availableMemory` it counts the page cache as free, because the kernel
- * reclaims that.
+ * reclaims that. `process.constrainedMemory` returns only the limit, and may take it from another
+ * cgroup than the one whose usage is read here.
  */
 export function freeContainerBytes(root = "/sys/fs/cgroup"): number {
   for (const { folder, limit, used } of CGROUPS) {

@@ -26,6 +26,10 @@ const starting = ".new";
  * connections as long as the process lives, even if it is suspended, and from every PID and network
  * namespace of the machine. A process first listens and then connects to the others, so of two that
  * start together at least one finds the other.
+ *
+ * A file lock would be shorter, but Node.js has only the fcntl(2) locks that its SQLite takes. The
+ * kernel drops such a lock when the process closes any descriptor of the file. And the sockets are
+ * a contract between versions: a force-deleted pod of an older one may still use the directory.
  */
 export class InstanceLock {
   readonly #folder: FileHandle;

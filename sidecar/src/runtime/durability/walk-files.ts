@@ -13,6 +13,9 @@ export interface FoundFile {
  * Yields the root and the files and directories below it that pass `isWanted`, breadth first. Skips
  * symbolic links, and whatever has vanished or may not be read. It doesn't enter a directory that
  * fails `isWanted`.
+ *
+ * `fs.glob` doesn't enter a directory whose name begins with a dot, so the checks of durability
+ * would miss the master's files there.
  */
 export async function* walkFiles(
   fs: ReadableFiles,

@@ -40,7 +40,13 @@ export interface ProgressOutput {
   readonly line: (text: string, fields: object) => void;
 }
 
-/** Shows a progress bar on a terminal, and a line every few seconds elsewhere. */
+/**
+ * Shows a progress bar on a terminal, and a line every few seconds elsewhere.
+ *
+ * `cli-progress` can't share a stream with a member's logger. It leaves the cursor behind its bar
+ * and turns off line wrapping, so log lines would be cut off. Without a terminal it writes plain
+ * text between the JSON lines.
+ */
 export class ProgressView implements Progress {
   readonly #clock: Clock;
   readonly #output: ProgressOutput;
