@@ -151,7 +151,6 @@ export const publicFiles = {
     "system/proc-file",
     "system/system-clock",
     "system/uptime",
-    "system/young-generation",
     "text",
     "utf8",
   ],

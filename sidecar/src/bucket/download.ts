@@ -1,7 +1,6 @@
 import { finished, type Readable } from "node:stream";
 import type { Clock } from "../base/clock.ts";
 import { freeMemory } from "../base/system/free-memory.ts";
-import { countReceivedBytes } from "../base/system/young-generation.ts";
 import type { GetOptions } from "./bucket.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import {
@@ -157,7 +156,6 @@ function eachChunk(
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   body.on("data", (chunk: Uint8Array) => {
     try {
-      countReceivedBytes(chunk.length);
       take(chunk);
     } catch (error) {
       reject(error);

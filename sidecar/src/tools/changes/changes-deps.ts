@@ -1,6 +1,4 @@
-import type { Compression } from "../../base/compression.ts";
 import type { Logger } from "../../base/logger.ts";
-import { collectAllAbove } from "../../base/system/young-generation.ts";
 import { MIB } from "../../log/format/entry.ts";
 import { HistoryCheck } from "../../log/history-check.ts";
 import { BucketLogReader, type LogReaderConfig } from "../../log/log-reader.ts";
@@ -24,8 +22,7 @@ export function changesDeps(
   more: { readonly system: System; readonly logger: Logger; readonly progress: Progress },
 ): ChangesDeps {
   const { system, logger, progress } = more;
-  const { clock } = system;
-  const compression = withGarbageCollection(system.compression);
+  const { clock, compression } = system;
   const bucket = store.retrying;
   const plain = new BucketLogReader(
     { cluster, bucket, clock, compression, strays },
@@ -44,20 +41,4 @@ export function changesDeps(
   // The directory is never accessed, because the layout is only used to check the names of files.
   const layout = new FileSetLayout({ dataDirectory: "/data", exclude: [], databases: [] });
   return { replica: { bucket, reader, layout, clock, logger, progress }, snapshots: checked };
-}
-
-/**
- * Wraps `compression` so that decompressing more than 4 MiB first forces a garbage collection if
- * memory use is high. Changes are views of an entry's body, so only the garbage collector can free
- * that body.
- */
-function withGarbageCollection(compression: Compression): Compression {
-  return {
-    compress: (bytes) => compression.compress(bytes),
-    compressInto: (parts, target) => compression.compressInto(parts, target),
-    decompress: (bytes, maxBytes) => {
-      if (maxBytes > 4 * MIB) collectAllAbove(160 * MIB);
-      return compression.decompress(bytes, maxBytes);
-    },
-  };
 }
