@@ -923,7 +923,7 @@ spec:
                         - New
                         - Adopt
                     from:
-                      description: from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores the data, and the others replicate from it. This field has no effect on a cluster that already has data. On an older state or a copy, the master may miss data that lives elsewhere, delete it as unknown, or overwrite it. If it has data nodes, first cut it off from them and its clients (docs/operations/backups.md#masters-with-data-nodes).
+                      description: from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores the data, and the others replicate from it. This field has no effect on a cluster that already has data. On an older state or a copy, the master may miss data that lives elsewhere, delete it as unknown, or overwrite it. If it has data nodes, first cut it off from them and its clients (docs/operations/backups.md).
                       x-kubernetes-validations:
                         - rule: has(self.url) || !(has(self.region) || has(self.endpoint) || has(self.forcePathStyle) || has(self.credentials) || has(self.encryption) || has(self.originalUrl) || has(self.ca))
                           message: the settings of a store need url; set url, or remove them to use backup.bucket
@@ -2155,7 +2155,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 spec:
   maxUnavailable: 1
@@ -2173,7 +2173,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 automountServiceAccountToken: false
 ---
@@ -2184,7 +2184,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -2206,7 +2206,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -2236,7 +2236,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2432,7 +2432,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2449,7 +2449,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -2468,7 +2468,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2495,7 +2495,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -2514,7 +2514,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 spec:
   replicas: 2
@@ -2528,7 +2528,7 @@ spec:
       labels:
         app.kubernetes.io/name: metamaster-operator
         app.kubernetes.io/instance: metamaster
-        app.kubernetes.io/version: 0.3.0
+        app.kubernetes.io/version: 0.4.0
         app.kubernetes.io/part-of: metamaster
       annotations:
         kubectl.kubernetes.io/default-container: operator
@@ -2542,7 +2542,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: operator
-          image: metamaster:0.3.0
+          image: metamaster:0.4.0
           imagePullPolicy: IfNotPresent
           command:
             - /bin/node
@@ -2566,7 +2566,7 @@ spec:
                 fieldRef:
                   fieldPath: spec.nodeName
             - name: METAMASTER_IMAGE
-              value: metamaster:0.3.0
+              value: metamaster:0.4.0
             - name: WATCH_NAMESPACE
               value: ""
             - name: LOG_LEVEL
@@ -2638,7 +2638,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Fail
@@ -2738,7 +2738,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Ignore
@@ -2779,7 +2779,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Ignore
@@ -2821,7 +2821,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator.metamaster-system
@@ -2835,7 +2835,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator-services.metamaster-system
@@ -2849,7 +2849,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator-statefulsets.metamaster-system

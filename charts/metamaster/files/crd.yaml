@@ -920,7 +920,7 @@ spec:
                         - New
                         - Adopt
                     from:
-                      description: from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores the data, and the others replicate from it. This field has no effect on a cluster that already has data. On an older state or a copy, the master may miss data that lives elsewhere, delete it as unknown, or overwrite it. If it has data nodes, first cut it off from them and its clients (docs/operations/backups.md#masters-with-data-nodes).
+                      description: from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores the data, and the others replicate from it. This field has no effect on a cluster that already has data. On an older state or a copy, the master may miss data that lives elsewhere, delete it as unknown, or overwrite it. If it has data nodes, first cut it off from them and its clients (docs/operations/backups.md).
                       x-kubernetes-validations:
                         - rule: has(self.url) || !(has(self.region) || has(self.endpoint) || has(self.forcePathStyle) || has(self.credentials) || has(self.encryption) || has(self.originalUrl) || has(self.ca))
                           message: the settings of a store need url; set url, or remove them to use backup.bucket
