@@ -187,12 +187,13 @@ async function undo({ context, api, cluster }: Request): Promise<number> {
     );
   }
 
+  const changes = mergePatch.generate(sourceOf(cluster).spec, target.spec as object);
   await api.patch(clusterPath(api.namespace, name), {
     metadata: {
       annotations: { [RESTARTED_ANNOTATION]: target.restartedAt ?? null },
     },
     spec: {
-      ...mergePatch.generate(sourceOf(cluster).spec, target.spec),
+      ...changes,
       update: { paused: false },
     },
   });
