@@ -56,7 +56,7 @@ const parts = JSON.parse(readFileSync("dist/sidecar/app/parts.json", "utf8")) as
 test("packages that are imported later work in the bundle", () => {
   const names = Object.values(parts)
     .filter(({ entryPoint, exports }) => entryPoint !== undefined && exports.join() === "default")
-    .map(({ entryPoint = "" }) => /node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(entryPoint)?.[1]);
+    .map(({ entryPoint = "" }) => /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(entryPoint)?.[1]);
   // Only their default export is used.
   expect(new Set(names)).toEqual(new Set(["mime", "p-limit", "pino-pretty"]));
 });
