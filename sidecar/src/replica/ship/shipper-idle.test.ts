@@ -4,6 +4,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { bench, openDatabase } from "./testing/bench-fixture.ts";
+import { barriersOnly } from "./testing/barriers-only.ts";
+import type { BenchOptions } from "./testing/harness.ts";
 import { HookedFileSystem, type FileCall } from "./testing/hooked-file-system.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
@@ -12,9 +14,12 @@ afterEach(() => bench.close());
 /** After this time the listing of a directory is cached. */
 const SETTLED_MS = 150;
 
-/** A primary that has nothing to ship. */
-async function idle(fs = new HookedFileSystem(new NodeFileSystem())): Promise<ModelDatabase> {
-  const database = await openDatabase({ fs });
+/**
+ * A primary that has nothing to ship. By default only barriers start rounds, because the shipper
+ * forgets its durable cut while a timer's round is under way.
+ */
+async function idle(options: BenchOptions = {}): Promise<ModelDatabase> {
+  const database = await openDatabase({ config: barriersOnly, ...options });
   await mkdir(`${bench.directory}/notes`);
   await writeFile(`${bench.directory}/notes/a`, "a");
   bench.start();
@@ -28,7 +33,7 @@ async function idle(fs = new HookedFileSystem(new NodeFileSystem())): Promise<Mo
 
 test("a barrier without new writes only compares sizes", async () => {
   const fs = new HookedFileSystem(new NodeFileSystem());
-  await idle(fs);
+  await idle({ fs });
   const calls: FileCall[] = [];
   fs.before = (call) => void calls.push(call);
   await bench.barrier();
@@ -65,7 +70,7 @@ const changes: readonly (readonly [string, (database: ModelDatabase) => Promise<
 test.each(changes)(
   "an idle primary doesn't acknowledge %s before it is durable",
   async (_, write) => {
-    const database = await idle();
+    const database = await idle({ config: {} });
     bench.writer.away();
     await write(database);
     const { length } = bench.writer.entries;
@@ -135,7 +140,7 @@ const detours: readonly (readonly [string, () => Promise<void>, () => Promise<vo
 test.each(detours)(
   "a barrier waits for entries in flight after an extra file was %s",
   async (_, change, undo) => {
-    await idle();
+    await idle({ config: {} });
     bench.writer.away();
     // Rounds without a caller ship both changes. The disk then equals the last durable cut again.
     await change();
