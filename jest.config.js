@@ -43,7 +43,7 @@ const withoutBasicTests = globSync(
     "e2e/scenarios/full/*.test.ts",
     "e2e/kind/*.test.ts",
     "e2e/scenarios/{third-party,outages,changes}.cluster.test.ts",
-    "e2e/cli/{damaged-history,shared-outage,backup-store-full}.test.ts",
+    "e2e/cli/{damaged-history,shared-outage,backup-store-full,upgrade}.test.ts",
     "e2e/cli/{strangers,peer-strangers,different-users,crash-dumps,silent-dns}.test.ts",
     "e2e/failover/{binlog,long-runs,second-mounts,scripted/peak-load}.test.ts",
     "e2e/{bucket/connections,changes/replayed-stream,ui/page}.test.ts",

@@ -97,12 +97,37 @@ export async function buildImages(archive: string): Promise<void> {
   }
 }
 
+/** Loads the image of another version, whose built clone is in `clone`, on every node. */
+export async function loadImageOf(
+  cluster: Pick<Cluster, "load">,
+  clone: string,
+  name: string,
+): Promise<void> {
+  const folder = await mkdtemp(join(tmpdir(), "metamaster-images-"));
+  try {
+    const root = join(folder, "root");
+    const archive = join(folder, "image.tar");
+    await mkdir(join(root, "tmp"), { recursive: true });
+    await addNode(root);
+    await copyProgram(root, PRODUCT_WORKSPACES, clone);
+    await writeImages([{ names: [name], layers: [root], config: PRODUCT_CONFIG }], archive);
+    await cluster.load(archive);
+  } finally {
+    await rm(folder, { recursive: true, force: true });
+  }
+}
+
 /**
  * Copies the same files as the Dockerfile. Adds the libraries of native modules, because there is
- * no base image. The working directory must be the repository.
+ * no base image.
  */
-async function copyProgram(root: string, workspaces: readonly string[]): Promise<void> {
+async function copyProgram(
+  root: string,
+  workspaces: readonly string[],
+  clone = ".",
+): Promise<void> {
   await run(process.execPath, ["scripts/app-tree.js", root, ...workspaces], {
+    cwd: clone,
     timeout: LAYOUT_MS_MAX,
   });
   for (const name of await readdir(root, { recursive: true })) {

@@ -1,18 +1,19 @@
 #!/bin/sh
 # Process 1 of a machine, in new namespaces. All that the tutorial writes stays in its memory.
 set -eu
-name=$1 shared=$2 clone=$3 kvrocks=$4
+name=$1 shared=$2 clone=$3 kvrocks=$4 installed=$5
 [ $$ = 1 ]
 hostname "$name"
 ip link set lo up
 mkdir -p "$shared/$name/disk" "$shared/$name/etc/metamaster"
 mount -t tmpfs disk "$shared/$name/disk"
 cd "$shared/$name/disk"
-mkdir -p etc work run var/lib usr/local/bin opt/clone opt/kvrocks opt/metamaster/bin
+mkdir -p etc work run var/lib usr/local/bin opt/clone opt/installed opt/kvrocks opt/metamaster/bin
 mount --rbind "$clone" opt/clone
+mount --rbind "$installed" opt/installed
 mount --bind "$kvrocks" opt/kvrocks
-ln -s /opt/clone/dist/bin/metamaster opt/metamaster/bin/
-cp "$clone/release/metamaster.service" opt/metamaster/
+ln -s /opt/installed/dist/bin/metamaster opt/metamaster/bin/
+cp "$installed/release/metamaster.service" opt/metamaster/
 ln -s /opt/metamaster/bin/metamaster /opt/kvrocks/bin/kvrocks usr/local/bin/
 install "$clone/e2e/cli/tutorial/systemctl.sh" usr/local/bin/systemctl
 printf '#!/bin/sh\ncp "$1" "%s/${2%%%%:*}${2#*:}"\n' "$shared" >usr/local/bin/scp

@@ -39,15 +39,19 @@ export class TutorialMachine {
   readonly #first: Terminal;
   readonly #env: NodeJS.ProcessEnv;
 
-  /** All machines see the folder `shared`. Their services log to its file `journal`. */
-  constructor(name: string, shared: string, kvrocks: string) {
+  /**
+   * All machines see the folder `shared`. Their services log to its file `journal`. The command
+   * `metamaster` comes from the built clone `installed`, and this clone is in /opt/clone.
+   */
+  constructor(name: string, shared: string, kvrocks: string, installed: string) {
     this.#env = {
       PATH: "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
       JOURNAL: join(shared, "journal"),
       METAMASTER_BUCKET_ENDPOINT: STORE,
       METAMASTER_BACKUP_BUCKET_ENDPOINT: STORE,
     };
-    const boot = ["sh", join(import.meta.dirname, "boot.sh"), name, shared, project, kvrocks];
+    const script = join(import.meta.dirname, "boot.sh");
+    const boot = ["sh", script, name, shared, project, kvrocks, installed];
     const options = [...NAMESPACES, "--pid", "--kill-child", "--mount-proc"];
     this.#first = new Terminal("unshare", [...options, ...boot], this.#env);
   }

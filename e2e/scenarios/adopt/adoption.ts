@@ -71,8 +71,21 @@ export interface AdoptionBed {
   ) => Promise<void>;
 }
 
-/** Gives a test file its cluster. */
-export function setUpAdoptions(): AdoptionBed {
+/** The folder of a chart, and the name of an image that the nodes have. */
+interface Operator {
+  readonly chart: string;
+  readonly image: string;
+}
+
+const THIS_OPERATOR: Operator = { chart: "charts/metamaster", image: IMAGE };
+
+/** Returns Helm's option that selects an image. */
+export function imageOption(image: string): string {
+  return `--set image.repository=${image.replace(":", ",image.tag=")}`;
+}
+
+/** Gives a test file its cluster. `prepareOperator` can supply another version than this one. */
+export function setUpAdoptions(prepareOperator?: (bed: TestBed) => Promise<Operator>): AdoptionBed {
   let bed: TestBed;
   let folder: string;
   const images = new Map<PlainServer, string>();
@@ -82,11 +95,10 @@ export function setUpAdoptions(): AdoptionBed {
     folder = await mkdtemp(join(tmpdir(), "metamaster-adopt-"));
     await writeKubeTools(folder);
     const admin = await Adoption.open(bed, folder, "default", kvrocks, "");
-    await bed.cluster.helm(["package", "charts/metamaster", "-d", admin.folder]);
-    const image = `image.repository=${IMAGE.replace(":", ",image.tag=")}`;
-    await admin.shell(
-      tutorial.install.replace("-chart", "").replace("--wait", `$& --set ${image}`),
-    );
+    const { chart, image } = (await prepareOperator?.(bed)) ?? THIS_OPERATOR;
+    await bed.cluster.helm(["package", chart, "-d", admin.folder]);
+    const install = tutorial.install.replace(/-chart-\S+/, "-*.tgz");
+    await admin.shell(`${install} ${imageOption(image)}`);
   });
   afterAll(() => rm(folder, { recursive: true, force: true }));
 
