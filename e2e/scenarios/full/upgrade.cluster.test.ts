@@ -45,8 +45,9 @@ async function upgradeSidecars(user: Adoption): Promise<void> {
 
 /** Returns the distinct images of MetaMaster in the members' pods. */
 async function sidecarImages(user: Adoption): Promise<string[]> {
-  const { stdout } = await user.shell("kubectl get pod kvrocks-0 kvrocks-1 kvrocks-2 -o yaml");
-  return [...new Set(stdout.match(/(?<=^[ -]+image: )\S+\/metamaster:\S+/gm))];
+  const pods = "pod kvrocks-0 kvrocks-1 kvrocks-2";
+  const { stdout } = await user.shell(`kubectl get ${pods} -o jsonpath='{.items[*].spec..image}'`);
+  return [...new Set(stdout.match(/\S+\/metamaster:\S+/g))];
 }
 
 scenario("a master that 0.3.0 has adopted loses no row in an upgrade, and can leave", () =>
