@@ -102,7 +102,7 @@ e2e-full: ### every scenario on a cluster, with Kubernetes' own timers (two hour
 	@$(MAKE) --no-print-directory all-tests SUITES="timing cluster"
 
 all-tests: ### `test` and `test-system`, in full; continues where it stopped (eight hours; SUITES=cluster FILES=undo SINCE=commit)
-	@METAMASTER_ALL_TESTS=true $(MAKE) --no-print-directory test-system SUITES="$(or $(SUITES),unit seeds slow integration+sim kube bench+damage timing cluster)"
+	@METAMASTER_ALL_TESTS=true METAMASTER_BUILT_COMMIT=$$(git rev-parse HEAD) $(MAKE) --no-print-directory test-system SUITES="$(or $(SUITES),unit seeds slow integration+sim kube bench+damage timing cluster)"
 
 bench: test-tools ### measure the figures of docs/performance.md
 	@node dist/bench/src/main.js $(ARGS)

@@ -17,7 +17,13 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { availableParallelism, constants, setPriority } from "node:os";
 import { delimiter, relative, resolve } from "node:path";
 import { ALL_TESTS } from "../e2e/tools/all-tests.ts";
-import { acceptedCommits, readFullRun, recordPass, testedCommit } from "../e2e/tools/full-run.ts";
+import {
+  acceptedCommits,
+  readFullRun,
+  recordFailure,
+  recordPass,
+  testedCommit,
+} from "../e2e/tools/full-run.ts";
 import {
   filesOfTurn,
   ROTATING_SUITES,
@@ -65,7 +71,7 @@ const JEST = [
 const REPORTERS = ["--reporters=default", "--reporters=./scripts/jest-recorder.js"];
 const FAILURE_CHARACTERS_MAX = 1500;
 const UNRECORDED =
-  "This run records nothing, because the files differ from the last commit. Commit them first.";
+  "This run records nothing, because the files differ from the commit that was built. Commit them, and start it again.";
 const SLOWEST_MAX = 8;
 const NEWEST_NODE_MODULES = ".ci/newest-node/node_modules";
 const NEWEST_NODE_TURN = 0;
@@ -74,7 +80,7 @@ const turn = Number(process.env.TURN ?? turnOfCommit("HEAD"));
 const fullRun = readFullRun();
 const steps = stepsSinceRecord(turn);
 const filesInFull = ALL_TESTS ? [] : filesOfTurn(fullRun, steps);
-const commit = ALL_TESTS ? testedCommit() : undefined;
+const commit = ALL_TESTS ? testedCommit(process.env.METAMASTER_BUILT_COMMIT || "HEAD") : undefined;
 const accepted = commit === undefined ? [] : acceptedCommits(commit, process.env.SINCE);
 
 /** @type {Readonly<Record<string, () => Run[]>>} */
@@ -160,7 +166,7 @@ function turnText(names) {
 
 /** Says which parts `make all-tests` has yet to pass, also those of suites that it didn't run. */
 function progressText() {
-  const files = Object.keys(fullRun).filter((name) => name.endsWith(".ts"));
+  const files = Object.keys(readFullRun()).filter((name) => name.endsWith(".ts"));
   const seeds = Object.values(SEEDS).flatMap((parts) => parts.map(({ name }) => name));
   const parts = ["unit", "seeds", "slow", "bench", ...files, ...seeds];
   const open = parts.filter((part) => !isDone(part));
@@ -265,7 +271,7 @@ function filesOf(report) {
 
 /**
  * Runs one process, passes its output to `write`, and returns its result. In `make all-tests` it
- * records a part that has passed.
+ * records the result.
  *
  * @param {Run} run
  * @param {((chunk: Buffer) => void) | undefined} write Set for a process in the background.
@@ -285,9 +291,19 @@ async function execute(run, write) {
   const crashesBefore = readFileSync(crashes, "utf8");
   const [code] = await once(child, "close");
   const result = resultOf(run, code);
-  const hasPassed = result.failed === 0 && readFileSync(crashes, "utf8") === crashesBefore;
-  if (commit !== undefined && run.part !== undefined && hasPassed) {
-    recordPass(run.part, commit, performance.now() - startMs);
+  const crashed = readFileSync(crashes, "utf8").slice(crashesBefore.length);
+  if (commit === undefined) return result;
+
+  if (run.part !== undefined) {
+    if (result.failed > 0 || crashed !== "") recordFailure(run.part);
+    else recordPass(run.part, commit, performance.now() - startMs);
+  } else {
+    // The files are recorded already. If the process has failed without a failed test, any of them
+    // may be the cause.
+    const isUnexplained = result.failed > 0 && result.failures?.length === 0;
+    for (const { name } of result.files ?? []) {
+      if (isUnexplained || crashed.includes(name)) recordFailure(name);
+    }
   }
   return result;
 }

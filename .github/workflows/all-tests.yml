@@ -30,6 +30,9 @@ jobs:
       options: --privileged --init --volume /dev:/dev --volume /tmp
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        # The tests of an upgrade build an earlier release.
+        with:
+          fetch-depth: 0
       # In the container, the checkout belongs to another user.
       - run: git config --global --add safe.directory "*"
       - uses: actions/setup-go@4b73464bb391d4059bd26b0524d20df3927bd417 # v6.3.0

@@ -11,8 +11,8 @@ import { until } from "../tools/wait.ts";
 import type { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 
-// Follows docs/operations/backups.md#masters-with-data-nodes. The test is the client and the data node of block-master.ts.
-// Each file contains its own name.
+// Follows docs/operations/backups.md#masters-with-data-nodes. The test is the client and the data
+// node of block-master.ts. Each file contains its own name.
 
 jest.setTimeout(180_000);
 

@@ -160,7 +160,7 @@ test("alerts and dashboard use only documented metrics", () => {
 test("every alert has one section in Troubleshooting", () => {
   const alerts = [...textOf("charts/metamaster/files/alerts.yaml").matchAll(/- alert: (\w+)/g)];
   const sections = [...textOf("docs/runbooks/README.md").matchAll(/^### (MetaMaster\w+)$/gm)];
-  expect(sections.map(([, name]) => name).toSorted()).toEqual(
-    alerts.map(([, name]) => name).toSorted(),
+  expect(sections.map(([, name = ""]) => name).toSorted()).toEqual(
+    alerts.map(([, name = ""]) => name).toSorted(),
   );
 });

@@ -109,7 +109,7 @@ describe("our readers agree with ldb on a database", () => {
       expect(seen.records > 0).toBe(!flags.includes("--disable-wal"));
       expect(seen.recycled).toBe(flags.some((flag) => flag.startsWith("--recycle")));
       expect(seen.compressed).toBe(flags.includes("--wal-compression"));
-      // RocksDB 7.8 loops forever at old records in a recycled WAL (docs/reference/files-and-pod.md#databases).
+      // RocksDB 7.8 loops forever at old records in a recycled WAL.
       if (seen.recycled) await removeOldRecords(directory);
       // Another run creates a new MANIFEST and recovers the WAL.
       const again = flags.filter((flag) => !flag.startsWith("--rows"));

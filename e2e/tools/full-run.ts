@@ -13,7 +13,7 @@ const TESTED = ["--", ".", `:!${FULL_RUN}`];
 const HASH = ["--format=%h", "--abbrev=12"];
 
 /** The last time that a part has passed. Without a commit, only its duration is known. */
-export interface Pass {
+interface Pass {
   readonly seconds: number;
   readonly commit?: string;
   /** An ISO time in UTC. */
@@ -32,30 +32,49 @@ export function readFullRun(): FullRun {
   return JSON.parse(readFileSync(join(project, FULL_RUN), "utf8")) as FullRun;
 }
 
-/** Returns the commit whose files are being tested, or undefined if some of them have changed. */
-export function testedCommit(): string | undefined {
+/**
+ * Returns the commit whose files are being tested, or undefined if the files differ from those of
+ * `built`, the commit at which the build began.
+ */
+export function testedCommit(built: string): string | undefined {
+  const isSame = askGit("diff", "--quiet", built, ...TESTED) !== undefined;
   const isClean = askGit("status", "--porcelain", ...TESTED) === "";
-  return isClean ? askGit("log", "-1", ...HASH, ...TESTED) : undefined;
+  return isSame && isClean ? askGit("log", "-1", ...HASH, built, ...TESTED) : undefined;
 }
 
 /** Returns the commits at which a pass counts: `commit`, and all from `since` on if it is given. */
 export function acceptedCommits(commit: string, since: string | undefined): string[] {
   if (since === undefined) return [commit];
-  const args = ["log", ...HASH, commit, `^${since}^`];
-  return execFileSync("git", args, { cwd: project, encoding: "utf8" }).trim().split("\n");
+  const later = listCommits("--ancestry-path", `${since}..${commit}`);
+  return [commit, ...listCommits("-1", since, ...TESTED), ...later];
+}
+
+/** Returns the hashes that `git log` lists. Throws if git doesn't know a commit in `args`. */
+function listCommits(...args: string[]): string[] {
+  const text = execFileSync("git", ["log", ...HASH, ...args], { cwd: project, encoding: "utf8" });
+  return text.match(/\w+/g) ?? [];
+}
+
+/** Records that a part has just passed at `commit`, after `ms`, unless the files have changed. */
+export function recordPass(part: string, commit: string, ms: number): void {
+  if (testedCommit(commit) !== commit) {
+    process.stderr.write(`${part} is not recorded, because the files differ from ${commit}.\n`);
+    return;
+  }
+  const at = new Date().toISOString().replace(/\.\d+/, "");
+  write(part, { seconds: Math.round(ms / 1000), commit, at });
 }
 
 /**
- * Records that a part has just passed at `commit`, after `ms`. Does nothing if the files are no
- * longer those of that commit. It also drops the test files that are gone.
+ * Records that a part has failed, so that its earlier pass no longer counts, and CI runs it first.
  */
-export function recordPass(part: string, commit: string, ms: number): void {
-  if (testedCommit() !== commit) return;
-  const at = new Date().toISOString().replace(/\.\d+/, "");
-  const lines = Object.entries({
-    ...readFullRun(),
-    [part]: { seconds: Math.round(ms / 1000), commit, at },
-  })
+export function recordFailure(part: string): void {
+  write(part, { seconds: readFullRun()[part]?.seconds ?? 0 });
+}
+
+/** Replaces a part's entry, and drops the test files that are gone. */
+function write(part: string, entry: Pass): void {
+  const lines = Object.entries({ ...readFullRun(), [part]: entry })
     .filter(([name]) => !name.endsWith(".ts") || existsSync(join(project, name)))
     .map(([name, pass]) => `  ${JSON.stringify(name)}: ${JSON.stringify(pass)}`)
     .toSorted();

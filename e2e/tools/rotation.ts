@@ -4,7 +4,7 @@
  * `make all-tests` takes hours, so it is divided into `TURNS` turns, beginning with what has passed
  * longest ago. CI can't update the record of that (full-run.ts), so each commit after the record's
  * takes the next turn. In its turn, a test file runs exactly as in `make all-tests`. Only the files
- * and seeds that have passed there take part.
+ * and seeds that have run there take part.
  */
 import { askGit, FULL_RUN, type FullRun } from "./full-run.ts";
 

@@ -12,7 +12,8 @@ import type { MetaClusterOptions } from "../meta-cluster.ts";
 import { readRows } from "../read-rows.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// docs/protocol.md#the-life-of-a-cluster: a `bootstrap` that has stayed in the manifest meets the next disaster.
+// docs/protocol.md#the-life-of-a-cluster: a `bootstrap` that has stayed in the manifest meets the
+// next disaster.
 let cluster: Cluster;
 let store: StoreServer;
 let plugin: KubectlPlugin;

@@ -28,7 +28,8 @@ import { testCluster } from "../../testing/test-cluster.ts";
 import { foundingVerdict, needsBackupCheck } from "./founding-verdict.ts";
 
 // A cluster with backups has lost its bucket and its volumes. Where does the next history begin
-// (docs/protocol.md#the-life-of-a-cluster)? The operator's verdict and a member's start run together, on folders.
+// (docs/protocol.md#the-life-of-a-cluster)? The operator's verdict and a member's start run
+// together, on folders.
 
 const root = mkdtempSync(join(tmpdir(), "metamaster-origins-"));
 const system = openSystem();

@@ -37,7 +37,8 @@ import { logFeed } from "../ui/log-feed.ts";
 import { later, laterVersion } from "./testing/later-version.ts";
 import { StoredCluster } from "./testing/stored-cluster.ts";
 
-// The table of docs/reference/formats.md#versions-of-formats: where a later release has written, and who reads it.
+// The table of docs/reference/formats.md#versions-of-formats: where a later release has written,
+// and who reads it.
 
 let cluster: StoredCluster;
 let backupSettings: readonly string[];
