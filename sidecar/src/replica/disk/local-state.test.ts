@@ -111,12 +111,12 @@ describe("the local state", () => {
     ["no cluster", { cluster: "" }],
     ["no runs", { runs: [] }],
     ["invalid runs", { runs: [1] }],
-    ["no file set", { fileSet: undefined }],
+    ["no file set", { image: undefined }],
     ["invalid identities", { identities: { "db/1.sst": ["x", 1, "2"] } }],
     [
       "a path outside the data directory",
       {
-        fileSet: {
+        image: {
           ...EMPTY_FILE_SET,
           files: [{ path: "db/../x", kind: "directory", permissions: 1 }],
         },
