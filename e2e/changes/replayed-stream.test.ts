@@ -188,7 +188,8 @@ if (ALL_TESTS) {
     await beta.stop();
 
     const lines = await oracle.check(await oracle.copy(0));
-    expectNoFalseGap(lines);
+    // MyRocks has a compaction filter, so each of its compactions rightly causes a gap.
+    expectNoFalseGap(lines.filter(({ reason }) => reason !== "compacted"));
     const slotsOf = (text: string): number[] =>
       lines.flatMap(({ slot, value = "" }) => (atob(value).includes(text) ? [slot] : []));
     expect(slotsOf("xa-undone")).toEqual([]);

@@ -53,12 +53,8 @@ test("a time that occurs twice is refused by restore, undo and changes, with bot
   writeFileSync(
     inRoot("clock.cjs"),
     `const { existsSync } = require("node:fs");
-     globalThis.Date = class extends Date {
-       constructor(...given) {
-         const offsetMs = existsSync(${JSON.stringify(inRoot("jumped"))}) ? -${HOUR_MS} : 0;
-         super(...(given.length > 0 ? given : [Date.now() + offsetMs]));
-       }
-     };`,
+     const { now } = Date;
+     Date.now = () => now() - (existsSync(${JSON.stringify(inRoot("jumped"))}) ? ${HOUR_MS} : 0);`,
   );
   const alpha = cluster.member("alpha", { lease });
   alpha.startKeyValueMaster(["env", `NODE_OPTIONS=--require ${inRoot("clock.cjs")}`]);
