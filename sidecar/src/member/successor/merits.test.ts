@@ -11,6 +11,7 @@ test.each([
   [{ isHot: true, isBehind: true }, { distance: 2 }],
   [{}, { isHot: true, distance: 0 }],
   [{ distance: 2, isBehind: true }, {}],
+  [{ isHot: true, distance: 0, isBehind: true }, { distance: 0 }],
   [{}, { isBehind: true }],
 ])("a standby with %j is a better successor than one with %j", (better, worse) => {
   const one = { ...plain, ...better };

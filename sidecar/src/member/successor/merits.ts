@@ -20,5 +20,5 @@ export function compareMerits(one: Merits, other: Merits): number {
 function byImportance({ hasTails, isHot, distance, isBehind }: Merits): number[] {
   // A hot standby on the primary's machine would be lost together with it.
   const isHotElsewhere = isHot && distance > 0;
-  return [hasTails, isHotElsewhere, distance, !isBehind].map(Number);
+  return [hasTails, isHotElsewhere, distance, isHot, !isBehind].map(Number);
 }
