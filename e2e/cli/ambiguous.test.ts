@@ -135,7 +135,15 @@ test("a restore never returns the data of a test cluster that ran on a copy of t
   await trial.stop();
 
   const end = logOf("bucket").length - 1;
+  const snapshots = (): string[] => readdirSync(inRoot("bucket/snapshots"));
+  const own = snapshots();
   cpSync(inRoot("copy"), inRoot("bucket"), { recursive: true, force: false });
+  expect(await restore(alpha)).toMatchObject(refusal(/ChainBroken/));
+
+  // Depending on the timing, the copy has a snapshot within our log, whose slot is refused first.
+  for (const name of snapshots().filter((each) => !own.includes(each))) {
+    if (Number.parseInt(name) <= end) rmSync(inRoot(`bucket/snapshots/${name}`));
+  }
   expect(await restore(alpha)).toMatchObject(
     refusal(new RegExp(`ChainBroken[^]*slot ${end + 1}|slot ${end + 1}[^]*ChainBroken`)),
   );
