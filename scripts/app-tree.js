@@ -51,10 +51,16 @@ const parts = new Set();
 
 /** Adds what a folder's package needs. @param {string} folder @param {Set<string>} found */
 function visit(folder, found) {
-  const { dependencies = {}, optionalDependencies = {} } = JSON.parse(
-    readFileSync(join(folder, "package.json"), "utf8"),
+  const {
+    dependencies = {},
+    optionalDependencies = {},
+    peerDependencies = {},
+    peerDependenciesMeta = {},
+  } = JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
+  const peers = Object.keys(peerDependencies).filter(
+    (name) => peerDependenciesMeta[name]?.optional !== true,
   );
-  for (const name of Object.keys({ ...dependencies, ...optionalDependencies })) {
+  for (const name of [...Object.keys({ ...dependencies, ...optionalDependencies }), ...peers]) {
     if (!name.startsWith("@metamaster/")) add(name, folder, found, name in optionalDependencies);
   }
 }

@@ -105,7 +105,7 @@ test.each([
   const read = (name: string): string => readFileSync(join(place, folder, name), "utf8");
   expect(read("LICENSE")).toBe(readFileSync("LICENSE", "utf8"));
   const parts = readFileSync(join(bundle, "parts.json"), "utf8");
-  const found = parts.matchAll(/node_modules\/((?:@[^/]+\/)?[^/]+)\/(?!node_modules)/g);
+  const found = parts.matchAll(/node_modules\/((?:@[^/]+\/)?[^@/][^/]*)\/(?!node_modules)/g);
   const bundled = new Set([...found].map(([, name]) => name));
   expect(bundled).toContain("commander");
   const licenses = read("THIRD-PARTY-LICENSES");
