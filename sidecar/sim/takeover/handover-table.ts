@@ -94,7 +94,8 @@ export function downtimeMsMax({ failure, standbys, successor }: HandoverCell): n
     MasterCrash: 0,
     Restart: 2000,
     Outage: OUTAGE_MS + RETRY_MS,
-    ReloadAtRelease: detectionMs + HOT_STANDBY_MS,
+    // The other standby counts the reservation from the poll that shows it the release.
+    ReloadAtRelease: detectionMs + IDLE_POLL_MS + HOT_STANDBY_MS,
     ReloadAtPromotion: detectionMs + CATCH_UP_MS,
     CrashUnshipped: UNSHIPPED_MS + RETRY_MS,
     ShortCatchUp: detectionMs + catchUpMs.ShortCatchUp,
