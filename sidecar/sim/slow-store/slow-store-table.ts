@@ -72,15 +72,15 @@ const USUAL_REQUEST_MS = 200;
 const REFUSED_MS = 4000;
 
 /**
- * Returns how far the log may fall behind in a cell. A write may wait for three PUT requests: those
- * of earlier writes, of one entry without writes, and its own. With tails, it may also wait for
- * `wal.maxDelay` and a second batch of earlier writes. If a request was repeated, the primary must
- * also read the slot.
+ * Returns how far the log may fall behind in a cell. A write may wait for four PUT requests: two of
+ * earlier writes, because the shipper queues a second entry behind the one in flight, one of an
+ * entry without writes, and its own. With tails, it may also wait for `wal.maxDelay`. If a request
+ * was repeated, the primary must also read the slot.
  */
 export function lagLimitMs({ store, waitFor }: SlowStoreCell): number {
   const putMs = store === "SlowPuts" || store === "SlowRequests" ? SLOW_REQUEST_MS : 0;
   const readMs = store === "SlowReads" || store === "SlowRequests" ? SLOW_REQUEST_MS : 0;
   const requestMs = putMs + USUAL_REQUEST_MS;
   const refusedMs = store === "Throttled" ? REFUSED_MS : 0;
-  return 3 * requestMs + readMs + refusedMs + (waitFor === "Standby" ? 500 + requestMs : 0);
+  return 4 * requestMs + readMs + refusedMs + (waitFor === "Standby" ? 500 : 0);
 }
