@@ -145,10 +145,7 @@ async function restoreInJob(
   const api = await context.api();
   const job = jobManifestFrom(await fetchCurrentCronJob(context, cluster, "backup"));
   const [container] = job.spec?.template.spec?.containers ?? [];
-  // A Job lacks the settings that members reload. It only copies the backup, and both the plugin
-  // and the primary check the cluster's own `restoreInPlace`.
-  const stage = ["restore", "--in-place", "--stage", "--set=restoreInPlace=Allow"];
-  if (container !== undefined) container.args = [...stage, ...words];
+  if (container !== undefined) container.args = ["restore", "--in-place", "--stage", ...words];
   excludeFromStatus(job);
   // Copying a whole backup may take longer than making one, which builds on an earlier backup.
   delete job.spec?.activeDeadlineSeconds;

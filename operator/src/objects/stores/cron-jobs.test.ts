@@ -1,12 +1,15 @@
 import { expect, test } from "@jest/globals";
 import type { V1Container, V1PodTemplateSpec } from "@kubernetes/client-node";
+import { mkdtempDisposableSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { parse } from "yaml";
 import type { RunKind } from "../../../../crds/src/index.ts";
-import { parseConfig } from "../../../../sidecar/src/runtime/config/load-config.ts";
+import { loadConfig, parseConfig } from "../../../../sidecar/src/runtime/config/load-config.ts";
 import { sourceBucketOf } from "../../../../sidecar/src/runtime/config/source-bucket.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { inputsDigestOf } from "../rendering.ts";
-import { sidecarConfig } from "../sidecar-config.ts";
+import { CONFIG_FILE, sidecarConfig } from "../sidecar-config.ts";
 import { podTemplate } from "../stateful-set.ts";
 import { runOf, runTemplate } from "./cron-jobs.ts";
 
@@ -34,6 +37,8 @@ const cluster = testCluster({
     drill: { schedule: "@weekly", check: ["/check"] },
   },
   inheritedMetadata: { labels: { team: "a" } },
+  restoreInPlace: "Allow",
+  retention: { window: "2h" },
   template: {
     metadata: { labels: { app: "meta" } },
     spec: {
@@ -117,6 +122,24 @@ test.each(["backup", "drill"] as const)("the pod of a %s has nothing of a member
     automountServiceAccountToken: false,
   });
 });
+
+test.each(["backup", "drill"] as const)(
+  "the pod of a %s has the cluster's values of the reloaded settings",
+  async (kind) => {
+    const { metadata, spec } = templateOf(kind);
+    using folder = mkdtempDisposableSync(join(tmpdir(), "metamaster-config-"));
+    const files = spec?.volumes?.flatMap(({ downwardAPI }) => downwardAPI?.items ?? []) ?? [];
+    for (const { path, fieldRef } of files) {
+      const annotation = fieldRef?.fieldPath.split("'")[1] ?? "";
+      writeFileSync(join(folder.path, path), metadata?.annotations?.[annotation] ?? "");
+    }
+
+    const file = join(folder.path, CONFIG_FILE);
+    const { config, settings } = await loadConfig({ file, assignments: [], environment: {} });
+    expect(settings?.problem).toBeUndefined();
+    expect(config).toMatchObject({ restoreInPlace: "Allow", retention: { window: 7_200_000 } });
+  },
+);
 
 const exec = { exec: { command: ["/ready"] } };
 const http = { httpGet: { port: 81, path: "/up" } };

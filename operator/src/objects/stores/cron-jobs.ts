@@ -8,12 +8,18 @@ import type {
 } from "@kubernetes/client-node";
 import { stringify } from "yaml";
 import { GROUP } from "../../../../api/src/group.ts";
-import { CONFIG_ANNOTATION, RUN_LABEL, STORE_ANNOTATION } from "../../../../api/src/labels.ts";
+import {
+  CONFIG_ANNOTATION,
+  RUN_LABEL,
+  SETTINGS_ANNOTATION,
+  STORE_ANNOTATION,
+} from "../../../../api/src/labels.ts";
 import type { MetaMasterCluster, RunKind, Spec } from "../../../../crds/src/index.ts";
 import { secondsOf } from "../../base/duration.ts";
 import type { Manifest } from "../../base/object.ts";
 import { withInheritedMetadata } from "../live-metadata.ts";
 import { identityLabels, labelsOf, ownedMetadata } from "../metadata.ts";
+import { SETTINGS_FILE, sidecarSettings } from "../sidecar-config.ts";
 import { backupPod, drillPod } from "./run-pods.ts";
 import { locationOf, storeSettings } from "./store-access.ts";
 
@@ -162,6 +168,7 @@ export function runTemplate(
         ...spec.inheritedMetadata.annotations,
         ...(isDrill ? spec.template.metadata?.annotations : {}),
         [CONFIG_ANNOTATION]: runConfig(cluster, run),
+        [SETTINGS_ANNOTATION]: JSON.stringify(sidecarSettings(spec)),
       },
     },
     spec: {
@@ -180,5 +187,6 @@ function runConfig({ metadata, spec }: MetaMasterCluster, { kind, backup }: Run)
     bucket: kind === "backup" ? storeSettings(spec.bucket, "main") : { url: "file:///unused-log" },
     databases: spec.databases,
     backup: { bucket: storeSettings(backup.bucket, "backup"), keep: backup.keep },
+    settingsFile: SETTINGS_FILE,
   });
 }
