@@ -72,10 +72,11 @@ const USUAL_REQUEST_MS = 200;
 const REFUSED_MS = 4000;
 
 /**
- * Returns how far the log may fall behind in a cell. A write may wait for four PUT requests: two of
- * earlier writes, because the shipper queues a second entry behind the one in flight, one of an
- * entry without writes, and its own. With tails, it may also wait for `wal.maxDelay`. If a request
- * was repeated, the primary must also read the slot.
+ * Returns how far the log may fall behind in a cell. A write may wait for four PUT requests. Two
+ * carry earlier writes, because the shipper queues a second entry behind the one in flight. The
+ * third is for an entry without writes, and the fourth is the write's own. With tails, the write
+ * may also wait for `wal.maxDelay`. If a request was repeated, the primary must also read the
+ * slot.
  */
 export function lagLimitMs({ store, waitFor }: SlowStoreCell): number {
   const putMs = store === "SlowPuts" || store === "SlowRequests" ? SLOW_REQUEST_MS : 0;
