@@ -2,7 +2,8 @@ import type { LayerConfig } from "../../src/runtime/app/layer-config.ts";
 import { retryDefaults, type RetryPolicy } from "../../src/bucket/retrying-bucket.ts";
 import { SEGMENT_SLOTS } from "../../src/log/segments.ts";
 import { putDefaults, type PutConfig } from "../../src/log/slot-put.ts";
-import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-config.ts";
+import type { MemberConfig } from "../../src/member/member-config.ts";
+import { plainMemberConfig } from "../../src/member/testing/plain-config.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import type { CloneSource } from "../../src/replica/restore/clone.ts";
 import { fetchDefaults } from "../../src/replica/disk/table-fetch.ts";
@@ -77,7 +78,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
 function memberConfigOf(deps: Simulated): MemberConfig {
   const { name, nonce, profile } = deps;
   const { leaseMs, successor } = profile;
-  const defaults = defaultMemberConfig({ member: name, nonce }, leaseMs);
+  const defaults = plainMemberConfig({ member: name, nonce }, leaseMs);
   // Only a master that waits for barriers makes the primary track its adoption.
   const durability =
     profile.adoption !== undefined || deps.bootstrapFrom !== undefined ? "OnSync" : "Async";

@@ -1,4 +1,4 @@
-import { ENTRY_BODY_BYTES_MAX, type PrimarySettings } from "../log/format/entry.ts";
+import type { PrimarySettings } from "../log/format/entry.ts";
 import type { SuccessorConfig } from "./successor/successor-config.ts";
 
 /** The settings of one member. All times are in milliseconds. */
@@ -78,26 +78,21 @@ interface HealthConfig {
   readonly hasNoCheck?: boolean;
 }
 
-/** Builds a member's configuration from the defaults. Some of its times follow from the lease. */
-export function defaultMemberConfig(
-  identity: Pick<MemberConfig, "member" | "nonce">,
-  leaseMs = 15_000,
-): MemberConfig {
+/** The part of a member's configuration for which users have no settings. */
+type MemberTimers = Pick<
+  MemberConfig,
+  | "switchover"
+  | "killWithinMs"
+  | "diskCheckMs"
+  | "saveIntervalMs"
+  | "repeatedFailures"
+  | "retry"
+  | "haltRetry"
+>;
+
+/** Returns the times that users can't set. Some of them follow from the lease. */
+export function memberTimers(leaseMs: number): MemberTimers {
   return {
-    ...identity,
-    gate: "HoldProcess",
-    restoreInPlace: "Allow",
-    leaseMs,
-    settings: { election: "Log", leaseMs, durability: "Async" },
-    successor: {
-      detectionMs: 0,
-      waitFor: "Bucket",
-      topology: { node: identity.member },
-      pieces: { bodyBytesMax: ENTRY_BODY_BYTES_MAX },
-    },
-    health: { intervalMs: 2000, timeoutMs: 2000, failureThreshold: 3 },
-    failover: { restartGraceMs: 10_000, openTimeoutMs: 120_000, triesAfterRestart: true },
-    stop: { graceMs: 30_000, shipTimeoutMs: 30_000 },
     switchover: {
       reservedMs: Math.max(5000, leaseMs),
       answerMs: Math.max(5000, 2000 + leaseMs / 5),

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
 import type { EntryKind } from "../../log/format/entry.ts";
-import { defaultMemberConfig } from "../member-config.ts";
+import { plainMemberConfig } from "../testing/plain-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import { noTail, World, type Machine } from "../testing/member-world.ts";
 import { memoryClaim, memoryReader, MemoryWriter } from "../testing/memory-log.ts";
@@ -48,7 +48,7 @@ function start(
   waitFor: "Standby" | "Bucket" = "Standby",
 ): Machine {
   const machine = world.machine(name);
-  const { successor } = defaultMemberConfig(PRIMARY, world.leaseMs);
+  const { successor } = plainMemberConfig(PRIMARY, world.leaseMs);
   const detectionMs = override.peers === undefined ? 0 : NAMED.detectionMs;
   return machine.start(
     { successor: { ...successor, detectionMs, waitFor } },

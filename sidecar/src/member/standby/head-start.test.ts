@@ -1,8 +1,8 @@
 import { expect, test } from "@jest/globals";
-import { defaultMemberConfig } from "../member-config.ts";
+import { plainMemberConfig } from "../testing/plain-config.ts";
 import { HeadStart } from "./head-start.ts";
 
-const defaults = defaultMemberConfig({ member: "b", nonce: "0" });
+const defaults = plainMemberConfig({ member: "b", nonce: "0" });
 const config = { ...defaults, successor: { ...defaults.successor, detectionMs: 5000 } };
 const NO_PING = undefined;
 

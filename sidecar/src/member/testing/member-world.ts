@@ -20,7 +20,8 @@ import { Problems } from "../../base/problems.ts";
 import { problemText } from "../../base/testing/test-problems.ts";
 import type { PrimaryTask } from "../term/primary-task.ts";
 import type { MemberRecords } from "../records.ts";
-import { defaultMemberConfig, type MemberConfig } from "../member-config.ts";
+import type { MemberConfig } from "../member-config.ts";
+import { plainMemberConfig } from "./plain-config.ts";
 import { memoryClaim, MemoryLog, memoryReader, memoryRollCall } from "./memory-log.ts";
 import { FakeMaster } from "./fake-master.ts";
 import { ModelDisk, ModelFollower, modelReconcile, ModelShipper, rowsOf } from "./model-replica.ts";
@@ -107,7 +108,7 @@ export class Machine {
     this.master = new FakeMaster(this.clock);
     this.shipper = undefined;
     const reader = memoryReader(log, this.name, this.clock);
-    const usual = defaultMemberConfig({ ...this.self }, this.#world.leaseMs);
+    const usual = plainMemberConfig({ ...this.self }, this.#world.leaseMs);
     const full: MemberConfig = {
       ...usual,
       ...config,

@@ -9,7 +9,7 @@ import type { ClusterLocation } from "../../log/cluster-location.ts";
 import { collectorDefaults, type CollectorConfig } from "../../log/collector.ts";
 import { SEGMENT_SLOTS } from "../../log/segments.ts";
 import type { HealthCheck } from "../../member/health.ts";
-import { defaultMemberConfig, type MemberConfig } from "../../member/member-config.ts";
+import { memberTimers, type MemberConfig } from "../../member/member-config.ts";
 import { lockDirectories } from "../master/lock-directories.ts";
 import { below, type Layout } from "../../replica/disk/files/layout.ts";
 import { putDefaults, type PutConfig } from "../../log/slot-put.ts";
@@ -148,7 +148,10 @@ function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): Me
   const { member, election, failover, health, stop } = config;
   const host = hostname();
   return {
-    ...defaultMemberConfig({ member, nonce }, failover.leaseDuration),
+    ...memberTimers(failover.leaseDuration),
+    member,
+    nonce,
+    leaseMs: failover.leaseDuration,
     gate: config.gate,
     get restoreInPlace() {
       return live.config.restoreInPlace;
