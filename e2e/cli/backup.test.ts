@@ -1,4 +1,4 @@
-import { execFileSync, spawnSync } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -18,7 +18,6 @@ import { TestCluster } from "./test-cluster.ts";
 jest.setTimeout(180_000);
 
 const cluster = new TestCluster();
-const canIsolate = spawnSync("unshare", ["--mount", "--net", "true"]).status === 0;
 let server: StoreServer | undefined;
 let secret: SecretFolder | undefined;
 
@@ -94,21 +93,16 @@ async function backUpAndRecover(name: ServerName): Promise<void> {
   await json(alpha, "restore", "--backup", "latest", "--to", fromBackup);
   expect(execFileSync("diff", ["-r", fromLog, fromBackup], { encoding: "utf8" })).toBe("");
   const port = await freePort();
-  if (canIsolate) {
-    const [good, bad] = await Promise.all([
-      drill(alpha, port, "late"),
-      drill(alpha, port, "never"),
-    ]);
-    expect(good).toMatchObject({
-      code: 0,
-      out: expect.stringMatching(/check +exited with code 0/),
-    });
-    expect(bad).toMatchObject({
-      code: 1,
-      out: expect.stringMatching(/master +opened[^]*check +FAILED/),
-      err: expect.stringContaining("serves from the copy, but the check exited with code 7"),
-    });
-  }
+  const [good, bad] = await Promise.all([drill(alpha, port, "late"), drill(alpha, port, "never")]);
+  expect(good).toMatchObject({
+    code: 0,
+    out: expect.stringMatching(/check +exited with code 0/),
+  });
+  expect(bad).toMatchObject({
+    code: 1,
+    out: expect.stringMatching(/master +opened[^]*check +FAILED/),
+    err: expect.stringContaining("serves from the copy, but the check exited with code 7"),
+  });
 
   // It has `bootstrap.type: New`, as on the cluster's first day.
   const beta = cluster.member("beta", { more: backup, environment });

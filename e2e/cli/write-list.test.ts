@@ -16,7 +16,6 @@ import { Bench } from "../../sidecar/src/replica/ship/testing/harness.ts";
 import { HookedFileSystem } from "../../sidecar/src/replica/ship/testing/hooked-file-system.ts";
 import { withSyncLibrary } from "../../sidecar/src/runtime/durability/preload.ts";
 import { LargeFiles } from "../../sidecar/src/tools/trial/large-files.ts";
-import { onPath } from "../tools/apt.ts";
 
 /** Small chunks make a small journal too large to compare. */
 const CHUNK = 4096;
@@ -67,7 +66,7 @@ class CountingFileSystem extends HookedFileSystem {
 
 beforeAll(() => {
   root = mkdtempSync(join(tmpdir(), "mm-lists-"));
-  for (const compiler of ["cc", "musl-gcc"].filter((each) => onPath(each))) {
+  for (const compiler of ["cc", "musl-gcc"]) {
     execFileSync(compiler, ["-pthread", "-o", join(root, compiler), "e2e/cli/journal-program.c"]);
   }
 }, 60_000);
@@ -127,7 +126,7 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     await bench.close();
   });
 
-  test.each(["cc", "musl-gcc"].filter((each) => onPath(each)))(
+  test.each(["cc", "musl-gcc"])(
     "a barrier reads only the blocks that were written (%s)",
     async (compiler) => {
       await start(compiler);
@@ -185,7 +184,7 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     await synced();
   });
 
-  test.each(["cc", "musl-gcc"].filter((each) => onPath(each)))(
+  test.each(["cc", "musl-gcc"])(
     "no write is listed while a mapping exists that is older than the list (%s)",
     async (compiler) => {
       await start(compiler);

@@ -18,32 +18,37 @@ test("the model of writes has no fault, and finds a broken rule", async () => {
   expect(stdout).toContain("any-member-claims: AN ACKNOWLEDGED WRITE IS LOST");
 });
 
-test("the soak test reports each scenario, also one that is interrupted", async () => {
-  const mayLimit = process.getuid?.() === 0;
-  const options = [`--only=${mayLimit ? "limit" : "load"},kills`, "--minutes=0.01", "--load=0.1"];
-  const temporary = mkdtempSync(join(tmpdir(), "metamaster-e2e-"));
-  const soak = spawn(process.execPath, ["dist/bench/src/soak/main.js", ...options], {
-    cwd: project,
-    env: { ...process.env, TMPDIR: temporary },
-  });
-  const ended = once(soak, "close");
-  let output = "";
-  for (const stream of [soak.stdout, soak.stderr]) {
-    stream.on("data", (bytes: Buffer) => (output += bytes.toString()));
-  }
-  try {
-    const isDone = (): boolean => output.includes("Killed the first") || soak.exitCode !== null;
-    await until("a successor is killed", isDone, { timeoutMs: 280_000, details: () => output });
-  } finally {
-    soak.kill("SIGINT");
-    await ended;
-    rmSync(temporary, { recursive: true, force: true, maxRetries: 20 });
-  }
-  // Whether it passes depends on what else this machine runs.
-  expect(output).toMatch(
-    /verdict +(passed|FAILED|INCONCLUSIVE)\n[^]*killed standbys +[1-9][^]*greatest age of a grant +\d+ ms\n +verdict +interrupted/,
-  );
-}, 300_000);
+const testAsRoot = process.getuid?.() === 0 ? test : test.skip;
+
+testAsRoot(
+  "the soak test reports each scenario, also one that is interrupted",
+  async () => {
+    const options = ["--only=limit,kills", "--minutes=0.01", "--load=0.1"];
+    const temporary = mkdtempSync(join(tmpdir(), "metamaster-e2e-"));
+    const soak = spawn(process.execPath, ["dist/bench/src/soak/main.js", ...options], {
+      cwd: project,
+      env: { ...process.env, TMPDIR: temporary },
+    });
+    const ended = once(soak, "close");
+    let output = "";
+    for (const stream of [soak.stdout, soak.stderr]) {
+      stream.on("data", (bytes: Buffer) => (output += bytes.toString()));
+    }
+    try {
+      const isDone = (): boolean => output.includes("Killed the first") || soak.exitCode !== null;
+      await until("a successor is killed", isDone, { timeoutMs: 280_000, details: () => output });
+    } finally {
+      soak.kill("SIGINT");
+      await ended;
+      rmSync(temporary, { recursive: true, force: true, maxRetries: 20 });
+    }
+    // Whether it passes depends on what else this machine runs.
+    expect(output).toMatch(
+      /verdict +(passed|FAILED|INCONCLUSIVE)\n[^]*killed standbys +[1-9][^]*greatest age of a grant +\d+ ms\n +verdict +interrupted/,
+    );
+  },
+  300_000,
+);
 
 const canInstallKvrocks = onPath("micromamba") !== undefined;
 

@@ -15,6 +15,7 @@ import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "./node-file-system.ts";
 import { fileError } from "./node-file-errors.ts";
 import { fileSystemContract } from "../testing/file-system-contract.ts";
+import { withoutRoot } from "../testing/without-root.ts";
 
 fileSystemContract("the operating system", async () => {
   const root = mkdtempSync(join(tmpdir(), "metamaster-fs-"));
@@ -108,14 +109,12 @@ describe("the operating system's file system", () => {
     expect(await code(fs.readFile("/proc/self/status", 20))).toBe("FileTooLarge");
   });
 
-  // Root may write anywhere. CI runs the unit tests as another user.
-  if (process.getuid?.() !== 0) {
-    test("a directory without permission is FileDenied", async () => {
-      mkdirSync(join(root, "locked"));
-      chmodSync(join(root, "locked"), 0o500);
-      expect(await code(fs.open(join(root, "locked", "a"), "readWrite"))).toBe("FileDenied");
-    });
-  }
+  test("a directory without permission is FileDenied", async () => {
+    mkdirSync(join(root, "locked"));
+    chmodSync(join(root, "locked"), 0o500);
+    const open = () => code(fs.open(join(root, "locked", "a"), "readWrite"));
+    expect(await withoutRoot(open)).toBe("FileDenied");
+  });
 
   test.each([
     ["ENOSPC", "DiskFull", "transient"],

@@ -22,6 +22,7 @@ import { bytesSource } from "../byte-source.ts";
 import { FileBucket, type FileBucketConfig } from "./file-bucket.ts";
 import { bucketContract } from "../testing/bucket-contract.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
+import { withoutRoot } from "../../base/testing/without-root.ts";
 import { transferDefaults } from "../transfer.ts";
 
 const components = { clock: new SystemClock(), random: new SystemRandom() };
@@ -234,15 +235,12 @@ describe("file bucket", () => {
     expect(await bucket.putIfAbsent("log/1", text("q"), {})).toBe("exists");
   });
 
-  // Root may write anywhere. CI runs the unit tests as another user.
-  if (process.getuid?.() !== 0) {
-    test("a read-only folder is BucketAccessDenied", async () => {
-      await chmod(root, 0o500);
-      const error = await failure(bucket.putIfAbsent("a", text("x"), {}));
-      await chmod(root, 0o700);
-      expect(hasCode(error, "BucketAccessDenied")).toBe(true);
-    });
-  }
+  test("a read-only folder is BucketAccessDenied", async () => {
+    await chmod(root, 0o500);
+    const error = await withoutRoot(() => failure(bucket.putIfAbsent("a", text("x"), {})));
+    await chmod(root, 0o700);
+    expect(hasCode(error, "BucketAccessDenied")).toBe(true);
+  });
 
   test("a put on a file system that hangs times out, and creates no object later", async () => {
     const clock = new ManualClock();
