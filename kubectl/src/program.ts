@@ -1,5 +1,6 @@
 import { Argument, Command, Option } from "commander";
 import { RESTARTED_ANNOTATION } from "../../api/src/labels.ts";
+import { DEFAULTS } from "../../api/src/settings.ts";
 import { addChanges as addChangeStream } from "../../sidecar/src/tools/cli/changes-options.ts";
 import {
   backupName,
@@ -184,12 +185,12 @@ function addAdoption(program: Command, invoke: Invoke): void {
     .addOption(
       new Option("--durability <name>", "what waits until a write is durable")
         .choices(["Async", "OnReply", "OnSync"])
-        .default("OnReply"),
+        .default(DEFAULTS.durability),
     )
     .addOption(
       new Option("--wait-for <name>", "where a write is durable")
         .choices(["Bucket", "Standby"])
-        .default("Standby"),
+        .default(DEFAULTS.barrier.waitFor),
     )
     .option("--secret <name>", "the bucket's credentials; default: workload identity")
     .option("--region <name>", "the S3 region")
