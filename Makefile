@@ -177,7 +177,7 @@ install: needs-linux build ## install both commands for this user (PREFIX=~/.loc
 
 WITHOUT_CC = echo "Built without \`OnSync\`, \`OnReply\` and \`HoldProcess\`: for those, install gcc and a static libc, and build again."
 
-# Little depends on them, so a missing compiler is no error.
+# `make demo` and `make test` work without them, so a missing compiler is no error.
 ifeq ($(shell command -v $(firstword $(CC))),)
 native:
 	@$(WITHOUT_CC)

@@ -61,7 +61,7 @@ async function forgetReplacement(symptom: string): Promise<void> {
   });
 }
 
-scenario("a master that pauses is not Ready, also without a health check, and stays", async () => {
+scenario("a master that pauses is not Ready, and stays", async () => {
   const name = await meta.primary();
   await whileServing(meta, "master hangs until it is reported", async () => {
     await signalProcesses(cluster, name, "SIGSTOP", "master");

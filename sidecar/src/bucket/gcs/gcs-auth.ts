@@ -40,7 +40,7 @@ export interface GcsAuthOptions {
  *
  * Google's SDK (`@google-cloud/storage`) finds the credentials, universe domain and endpoint, and
  * only GCS buckets load it. We don't use it for requests, because they can't be aborted, a silent
- * server does not time out, and a failed create has several forms (docs/decisions).
+ * server does not time out, and a failed create has several forms.
  */
 export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
   const { endpoint, authenticateCustomEndpoint, files, tokens, clock } = settings;
