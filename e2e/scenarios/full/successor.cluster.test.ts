@@ -74,18 +74,6 @@ scenario("the Service leads to the successor soon after the primary's node is lo
   await recordMeasurement("failover to a successor", status.lastFailover);
 });
 
-scenario("a standby that turns out to be in another zone becomes the successor", async () => {
-  const { primary, successor, other, nodeOf } = await roles();
-  const label = ["label", "node", nodeOf(primary), nodeOf(successor)];
-  await cluster.kubectl([...label, "topology.kubernetes.io/zone=east"]);
-  await cluster.kubectl(["label", "node", nodeOf(other), "topology.kubernetes.io/zone=west"]);
-  await eventually(
-    `${other} is the successor`,
-    async () => (await meta.untilSuccessor()) === other,
-  );
-  await cluster.kubectl(["label", "node", "--all", "topology.kubernetes.io/zone-"]);
-});
-
 /** Freezes the successor and then the primary. `body` runs while the cluster waits for them. */
 async function withoutOwners(
   { primary, successor, nodeOf }: Roles,
@@ -195,6 +183,20 @@ scenario("a rollout and a new volume for the successor lose no row", async () =>
     const successor = await meta.untilSuccessor();
     await untilReplaced([successor], ["pod", successor, "metamaster.io/new-volume=true"]);
   });
+});
+
+// The labels stay, because each change of a zone makes the standbys reconnect, and the primary then
+// has no successor for some seconds. So this scenario follows those that rely on the successor.
+scenario("a standby that turns out to be in another zone becomes the successor", async () => {
+  const { primary, successor, other, nodeOf } = await roles();
+  const label = ["label", "node", nodeOf(primary), nodeOf(successor)];
+  await cluster.kubectl([...label, "topology.kubernetes.io/zone=east"]);
+  await cluster.kubectl(["label", "node", nodeOf(other), "topology.kubernetes.io/zone=west"]);
+  await eventually(`${other} is the successor, and the primary knows its zone`, async () => {
+    const named = (await meta.memberStatus(primary)).successor;
+    return named?.member === other && named.isInOtherZone === true;
+  });
+  await meta.untilCondition("SuccessorReady", "True AsExpected", new RegExp(`^${other} is`));
 });
 
 scenario("after a graceful stop the volumes can be deleted", async () => {
