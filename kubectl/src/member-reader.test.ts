@@ -75,6 +75,14 @@ test.each([
   expect(reader.failures.get("m-1")).toBe(reason);
 });
 
+test("a sidecar that has stopped because its pod is being deleted has not crashed", async () => {
+  const api = new Api();
+  const reader = new MemberReader(api, new SystemClock());
+  api.proxyError = new ApiError(503, '{"message":"dial tcp 10.0.0.1:8400: connection refused"}');
+  await reader.read({ metadata: { name: "m-0", deletionTimestamp: new Date(0) } });
+  expect(reader.failures.get("m-0")).toBe("its pod is being deleted");
+});
+
 test("a missing permission is named", async () => {
   const api = new Api();
   const reader = new MemberReader(api, new SystemClock());

@@ -57,7 +57,7 @@ export class MemberReader {
     try {
       return parseMemberReport(await this.#fetchStatus(pod));
     } catch (error) {
-      this.failures.set(name, reasonOf(error));
+      this.failures.set(name, reasonOf(error, pod));
       return undefined;
     }
   }
@@ -108,14 +108,15 @@ export class MemberReader {
 }
 
 /** Turns the error of a status request into a phrase that explains why the member didn't answer. */
-function reasonOf(error: unknown): string {
+function reasonOf(error: unknown, pod: V1Pod): string {
   const message = messageOf(error);
   if (error instanceof ApiError && error.status === 403) {
     return "you lack the permission to get pods/proxy, which the ClusterRole `edit` includes";
   }
   if (error instanceof TimeoutFailure) return "it hangs, or its node can't be reached";
   // The API server passes on only the text of this error.
-  return message.includes("connection refused")
+  if (!message.includes("connection refused")) return message;
+  return pod.metadata?.deletionTimestamp === undefined
     ? "its sidecar is starting, or has crashed"
-    : message;
+    : "its pod is being deleted";
 }
