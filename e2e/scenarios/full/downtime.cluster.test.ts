@@ -1,4 +1,5 @@
 import { expect } from "@jest/globals";
+import { eventually } from "../../tools/wait.ts";
 import { setUpAdoptions, tutorial, type Adoption } from "../adopt/adoption.ts";
 import { poolPauseOf, startPool } from "../adopt/pooled-client.ts";
 import * as shapes from "../adopt/shapes.ts";
@@ -59,7 +60,10 @@ for (const [gate, durability] of [
       await adopt(user, `--durability ${durability}`, gate, probes);
       await switchOver(user);
       await switchOver(user);
-      const { stdout } = await user.shell("kubectl metamaster status kvrocks; kubectl get events");
+      // The former primary may replace its pod, and `status` rightly fails until the new one starts.
+      const { stdout } = await eventually("the status reports no problem", () =>
+        user.shell("kubectl metamaster status kvrocks; kubectl get events"),
+      );
       expect(stdout).toMatch(/Last failover.* to kvrocks-\d in \d/);
       expect(stdout).toMatch(/PrimaryServing.*The change of the primary took \d/);
       if (durability === "OnReply") await user.loseNode();
