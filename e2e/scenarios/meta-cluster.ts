@@ -108,6 +108,7 @@ interface MemberStatus {
     readonly reason: string;
     readonly since: string;
   }[];
+  readonly successor?: { readonly member?: string; readonly isInOtherZone?: boolean };
 }
 
 interface Condition {
