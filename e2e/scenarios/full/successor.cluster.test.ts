@@ -185,8 +185,9 @@ scenario("a rollout and a new volume for the successor lose no row", async () =>
   });
 });
 
-// The labels stay, because each change of a zone makes the standbys reconnect, and the primary then
-// has no successor for some seconds. So this scenario follows those that rely on the successor.
+// A standby reconnects when its zone changes, and the primary may then have no successor for some
+// seconds. So this scenario runs after those that need a stable successor, and it doesn't remove
+// its labels from the nodes.
 scenario("a standby that turns out to be in another zone becomes the successor", async () => {
   const { primary, successor, other, nodeOf } = await roles();
   const label = ["label", "node", nodeOf(primary), nodeOf(successor)];
