@@ -1,5 +1,23 @@
 const ANYTHING = [""];
 
+/** The parts of `member/` that import none of its upper layers, from `term/` on. */
+const MEMBER_BASE = [
+  "election",
+  "tail",
+  "successor",
+  "rules",
+  "failures",
+  "status",
+  "cached-barrier.ts",
+  "conformance.ts",
+  "log-tracker.ts",
+  "master.ts",
+  "member-config.ts",
+  "member-deps.ts",
+  "primary-task.ts",
+  "role-board.ts",
+];
+
 /**
  * What each folder may import from its neighbors, from the lowest layer to the highest. An import
  * is checked in the table of the closest folder that contains both files. Files directly in that
@@ -37,15 +55,24 @@ export const layers = {
   "sidecar/src/member": {
     rows: {
       election: [],
-      successor: ["election"],
-      rules: ["election", "failures", "master.ts", "member-config.ts", "role-board.ts"],
-      failures: ANYTHING,
-      roles: ANYTHING,
-      standby: ANYTHING,
-      status: ANYTHING,
-      switchover: ANYTHING,
-      term: ANYTHING,
-      undo: ANYTHING,
+      tail: [],
+      successor: ["election", "tail"],
+      rules: ["election", "master.ts", "member-config.ts", "role-board.ts"],
+      failures: ["rules", "member-config.ts", "role-board.ts"],
+      status: ["election", "rules", "master.ts"],
+      term: MEMBER_BASE,
+      switchover: [...MEMBER_BASE, "term"],
+      undo: [...MEMBER_BASE, "term", "switchover"],
+      standby: [...MEMBER_BASE, "term", "switchover", "undo", "known-terms.ts"],
+      roles: [
+        ...MEMBER_BASE,
+        "term",
+        "switchover",
+        "undo",
+        "standby",
+        "member-context.ts",
+        "member-end.ts",
+      ],
       testing: ANYTHING,
     },
     tests: ANYTHING,
@@ -274,19 +301,19 @@ export const publicFiles = {
     "cached-barrier",
     "election/lease-store",
     "election/lease-times",
-    "failures/halt-reasons",
     "health",
     "master",
     "member",
     "member-config",
     "member-end",
+    "member-status",
     "role-board",
     "rules/acknowledgement",
+    "rules/halt-reasons",
     "rules/start-limit",
     "rules/stopwatch",
     "standby/accept-loss",
     "status/failover-record",
-    "status/member-status",
     "term/barrier",
   ],
   "sidecar/src/runtime": [

@@ -16,7 +16,7 @@ import * as tls from "node:tls";
 import { crc32 } from "node:zlib";
 import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
 import { SystemRandom } from "../../sidecar/src/base/system/system-random.ts";
-import { FileTail } from "../../sidecar/src/member/successor/file-tail.ts";
+import { FileTail } from "../../sidecar/src/member/tail/file-tail.ts";
 
 const [step, directory = "", masterPort = "", port = "", role] = process.argv.slice(2);
 const PROXY = join(import.meta.dirname, "../../sidecar/app/hold-replies");

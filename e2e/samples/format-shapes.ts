@@ -21,8 +21,8 @@ import {
   type Hello,
   type PeerMessage,
 } from "../../sidecar/src/member/successor/peer-messages.ts";
-import { encodePiece } from "../../sidecar/src/member/successor/piece.ts";
-import { TailRing } from "../../sidecar/src/member/successor/tail-ring.ts";
+import { encodePiece } from "../../sidecar/src/member/tail/piece.ts";
+import { TailRing } from "../../sidecar/src/member/tail/tail-ring.ts";
 import type { LocalState } from "../../sidecar/src/replica/disk/local-state.ts";
 import { openSystem } from "../../sidecar/src/runtime/app/system.ts";
 import { cursorOf } from "../../sidecar/src/tools/changes/change-cursor.ts";

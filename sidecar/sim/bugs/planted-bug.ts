@@ -2,7 +2,7 @@ import type { Cell } from "../damage-table.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import type { FileSystem } from "../../src/base/file-system.ts";
 import type { PeerNetwork } from "../../src/base/peer-network.ts";
-import type { Tail } from "../../src/member/successor/tail.ts";
+import type { Tail } from "../../src/member/tail/tail.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
 import type { FileSet } from "../../src/log/format/file-set.ts";
 import type { LeaseStore } from "../../src/member/election/lease-store.ts";

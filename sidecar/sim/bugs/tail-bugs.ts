@@ -1,5 +1,5 @@
 import { hasCode } from "../../src/base/errors.ts";
-import type { Tail, TailContent } from "../../src/member/successor/tail.ts";
+import type { Tail, TailContent } from "../../src/member/tail/tail.ts";
 import type { Profile, SuccessorPlan, SuccessorScript } from "../profile.ts";
 import { inScript } from "./in-script.ts";
 import { overriding } from "./patching.ts";

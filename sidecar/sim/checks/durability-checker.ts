@@ -1,8 +1,8 @@
 import { messageOf } from "../../src/base/errors.ts";
 import type { EntryHeader } from "../../src/log/format/entry.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
-import { FileTail } from "../../src/member/successor/file-tail.ts";
-import { unloggedPieces } from "../../src/member/successor/named-tails.ts";
+import { FileTail } from "../../src/member/tail/file-tail.ts";
+import { unloggedPieces } from "../../src/member/tail/named-tails.ts";
 import { Disk } from "../environment/disk.ts";
 import { Scheduler } from "../environment/scheduler.ts";
 import { SimulatedFileSystem } from "../environment/sim-file-system.ts";

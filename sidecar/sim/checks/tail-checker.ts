@@ -1,7 +1,7 @@
 import { hasCode, messageOf } from "../../src/base/errors.ts";
 import type { Entry, EntryHeader, Operation } from "../../src/log/format/entry.ts";
-import { decodePiece } from "../../src/member/successor/piece.ts";
-import type { Piece, Tail } from "../../src/member/successor/tail.ts";
+import { decodePiece } from "../../src/member/tail/piece.ts";
+import type { Piece, Tail } from "../../src/member/tail/tail.ts";
 import { overriding } from "../bugs/patching.ts";
 import type { LogChecker } from "./log-checker.ts";
 import type { RowChecker } from "./row-checker.ts";

@@ -3,7 +3,7 @@
  * wait for a master's load only if no other master has loaded. Scenario `Handover` runs one cell
  * for each seed.
  */
-import { HOT_STANDBY_MS } from "../../src/member/standby/role-aware.ts";
+import { HOT_STANDBY_MS } from "../../src/member/rules/hot-standby-times.ts";
 import { CATCH_UP_MS, SECOND_CATCH_UP_MS } from "../../src/member/switchover/cold-primary.ts";
 import { cellsOf, type CellOf } from "../cells.ts";
 

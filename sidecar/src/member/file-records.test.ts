@@ -6,7 +6,7 @@ import type { Logger } from "../base/logger.ts";
 import { NodeFileSystem } from "../base/system/node-file-system.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
 import { FileRecords } from "./file-records.ts";
-import type { Halt } from "./failures/halt-reasons.ts";
+import type { Halt } from "./rules/halt-reasons.ts";
 
 let folder: string;
 const warnings: string[] = [];

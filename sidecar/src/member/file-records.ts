@@ -4,7 +4,7 @@ import type { FileSystem } from "../base/file-system.ts";
 import { fieldsOf, itemsOf } from "../base/text/json.ts";
 import type { Logger } from "../base/logger.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
-import { isHaltReason, type Halt } from "./failures/halt-reasons.ts";
+import { isHaltReason, type Halt } from "./rules/halt-reasons.ts";
 import type { MemberRecords } from "./records.ts";
 
 const bytesMax = 1024 * 1024;

@@ -1,5 +1,5 @@
 import { hasCode } from "../base/errors.ts";
-import { FileTail, type FileTailDeps } from "./successor/file-tail.ts";
+import { FileTail, type FileTailDeps } from "./tail/file-tail.ts";
 import { ENTRY_BODY_BYTES_MAX } from "../log/format/entry.ts";
 import type { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import { StateStore } from "../replica/disk/local-state.ts";

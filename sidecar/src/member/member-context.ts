@@ -1,6 +1,6 @@
 import type { DiskCheck } from "./failures/disk-check.ts";
 import type { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
-import type { Halt } from "./failures/halt-reasons.ts";
+import type { Halt } from "./rules/halt-reasons.ts";
 import type { RepeatedFailures } from "./failures/repeated-failures.ts";
 import type { KnownTerms } from "./known-terms.ts";
 import type { MemberConfig } from "./member-config.ts";

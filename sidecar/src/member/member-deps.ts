@@ -3,8 +3,8 @@ import type { Clock } from "../base/clock.ts";
 import type { DiskSpace } from "../base/file-system.ts";
 import type { Logger } from "../base/logger.ts";
 import type { PeerNetwork } from "../base/peer-network.ts";
-import type { ClaimAfter } from "./successor/tail-quarantine.ts";
-import type { Tail } from "./successor/tail.ts";
+import type { ClaimAfter } from "./tail/tail-quarantine.ts";
+import type { Tail } from "./tail/tail.ts";
 import type { Random } from "../base/random.ts";
 import type { Problems } from "../base/problems.ts";
 import type { Position, ReadEntry } from "../log/format/entry.ts";
@@ -22,9 +22,9 @@ import type { Election } from "./election/election.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
 import type { Master, ServingFault } from "./master.ts";
 import type { BucketConformance } from "./conformance.ts";
-import type { PrimaryTask } from "./term/primary-task.ts";
+import type { PrimaryTask } from "./primary-task.ts";
 import type { MemberRecords } from "./records.ts";
-import type { PrepareAhead } from "./standby/log-tracker.ts";
+import type { PrepareAhead } from "./log-tracker.ts";
 
 /** Everything outside itself that a member uses. The simulator passes simulated versions. */
 export interface MemberDeps {

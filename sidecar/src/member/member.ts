@@ -16,7 +16,7 @@ import type { MemberDeps } from "./member-deps.ts";
 import { switchoverRefusal } from "./rules/decisions.ts";
 import { killMaster, runFencing } from "./roles/fencing.ts";
 import { Resumption, resumeRefusal, runHalted } from "./roles/halted.ts";
-import { isClearedByRestart, haltFor, type Halt } from "./failures/halt-reasons.ts";
+import { isClearedByRestart, haltFor, type Halt } from "./rules/halt-reasons.ts";
 import { diskFailure } from "./switchover/failing-disk.ts";
 import { type DiskFault, DiskCheck } from "./failures/disk-check.ts";
 import { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
@@ -36,7 +36,7 @@ import {
   type SwitchoverResult,
 } from "./switchover/switchover.ts";
 import { runSyncing } from "./roles/syncing.ts";
-import { statusOf, type MemberStatus } from "./status/member-status.ts";
+import { statusOf, type MemberStatus } from "./member-status.ts";
 import { StatusRecord } from "./status/status-record.ts";
 import { acceptLoss, planLoss, type LossAccepted, type LossPlan } from "./standby/accept-loss.ts";
 import { TailUploader } from "./standby/tail-uploader.ts";

@@ -1,5 +1,5 @@
 import type { FailoverRecord } from "./status/failover-record.ts";
-import type { Halt } from "./failures/halt-reasons.ts";
+import type { Halt } from "./rules/halt-reasons.ts";
 
 /** What the member keeps across restarts. */
 export interface MemberRecords {

@@ -2,7 +2,7 @@ import type { Clock } from "../../base/clock.ts";
 import { Backoff, exponentialBackoff } from "../../base/concurrency/backoff.ts";
 import { codeOf, hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { FailedTerms } from "../rules/failed-terms.ts";
-import type { HaltReason } from "./halt-reasons.ts";
+import type { HaltReason } from "../rules/halt-reasons.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { Role } from "../role-board.ts";
 

@@ -4,7 +4,7 @@ import { messageOf } from "../../base/errors.ts";
 import { heartbeat } from "../election/leadership.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { LogReader, LogWriter } from "../../log/log-types.ts";
-import { haltFor, haltReasonFor } from "../failures/halt-reasons.ts";
+import { haltFor, haltReasonFor } from "../rules/halt-reasons.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import { whileWriting } from "../status/watch-writer.ts";

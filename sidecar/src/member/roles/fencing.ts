@@ -1,7 +1,7 @@
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { MemberContext } from "../member-context.ts";
 import { stopped, type Next } from "./next-role.ts";
-import { haltFor } from "../failures/halt-reasons.ts";
+import { haltFor } from "../rules/halt-reasons.ts";
 
 /** How often the member tries to kill the master before it halts. It keeps trying as Halted. */
 const attempts = 3;

@@ -1,5 +1,6 @@
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
+import { withDataAtRisk } from "../failures/data-at-risk.ts";
 import type { MemberContext } from "../member-context.ts";
 import { stopped, type Next } from "./next-role.ts";
 import { killMaster } from "./fencing.ts";
@@ -8,9 +9,8 @@ import {
   haltReasons,
   mayEndByItself,
   mayUploadTail,
-  withDataAtRisk,
   type Halt,
-} from "../failures/halt-reasons.ts";
+} from "../rules/halt-reasons.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 

@@ -2,7 +2,7 @@ import { rethrowFailedAssertion } from "../../base/assert.ts";
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { Candidacy } from "../election/election.ts";
-import { haltFor, type Halt } from "../failures/halt-reasons.ts";
+import { haltFor, type Halt } from "../rules/halt-reasons.ts";
 import type { Resync } from "../failures/repeated-failures.ts";
 import type { MemberDeps } from "../member-deps.ts";
 import type { MemberEnd } from "../member-end.ts";

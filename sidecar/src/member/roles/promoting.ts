@@ -12,7 +12,7 @@ import { FailoverTimer } from "../status/failover-record.ts";
 import type { Standby } from "../standby/standby-state.ts";
 import { afterPollError, afterStale, afterTrim, type Next } from "./next-role.ts";
 
-import { haltFor } from "../failures/halt-reasons.ts";
+import { haltFor } from "../rules/halt-reasons.ts";
 import { withGrace } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { lossBeforeClaim, quarantineLostTail } from "../standby/accept-loss.ts";
@@ -21,7 +21,7 @@ import { EpochWriter } from "../term/epoch-writer.ts";
 import { confirmClaim } from "./confirm-claim.ts";
 import { stopStandby } from "./standby.ts";
 import { Term } from "../term/term.ts";
-import type { LogTracker } from "../standby/log-tracker.ts";
+import type { LogTracker } from "../log-tracker.ts";
 
 /** A claim that was won, or else the state in which the member continues. */
 type ClaimOutcome =

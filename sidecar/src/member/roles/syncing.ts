@@ -5,9 +5,9 @@ import type { MemberContext } from "../member-context.ts";
 import { Standby } from "../standby/standby-state.ts";
 import { stopped, type Next } from "./next-role.ts";
 import { afterSyncError, isLocalFault } from "../rules/decisions.ts";
-import { haltFor } from "../failures/halt-reasons.ts";
+import { haltFor } from "../rules/halt-reasons.ts";
 import { pause, untilAborted } from "../../base/concurrency/scope.ts";
-import { FollowingTracker, AheadTracker, type LogTracker } from "../standby/log-tracker.ts";
+import { FollowingTracker, AheadTracker, type LogTracker } from "../log-tracker.ts";
 
 /**
  * Runs the role Syncing after `pauseMs`: kills a leftover master, connects to the bucket, compares

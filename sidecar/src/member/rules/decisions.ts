@@ -1,5 +1,5 @@
 import { MetaMasterError, hasCode, isKind } from "../../base/errors.ts";
-import { haltReasonFor, type HaltReason } from "../failures/halt-reasons.ts";
+import { haltReasonFor, type HaltReason } from "./halt-reasons.ts";
 import type { MemberConfig } from "../member-config.ts";
 
 /**

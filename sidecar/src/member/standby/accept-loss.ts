@@ -2,7 +2,7 @@ import { errorWithContext, MetaMasterError } from "../../base/errors.ts";
 import { findProblemFrom } from "../../../../api/src/problems.ts";
 import type { AcceptedLoss } from "../../log/format/entry.ts";
 import { readUnlessDamaged } from "../../log/log-positions.ts";
-import { tailOwners } from "../successor/named-tails.ts";
+import { tailOwners } from "../tail/named-tails.ts";
 import type { KnownTerms } from "../known-terms.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";

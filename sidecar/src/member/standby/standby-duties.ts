@@ -6,7 +6,7 @@ import type { Candidacy } from "../election/election.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { PrimaryDialer } from "../successor/primary-dialer.ts";
-import { checkTailId, ownerOf, unloggedPieces, tailOwners } from "../successor/named-tails.ts";
+import { checkTailId, ownerOf, unloggedPieces, tailOwners } from "../tail/named-tails.ts";
 import { problem, type SuccessorStatus } from "../successor/successor-status.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
@@ -14,8 +14,8 @@ import type { Silence, StandbyFacts } from "../rules/takeover.ts";
 import { disabledSuccessorStatus } from "../term/make-succession.ts";
 import { quarantineLostTail } from "./accept-loss.ts";
 import { appendRelease } from "./append-release.ts";
-import type { LogTracker } from "./log-tracker.ts";
-import { HOT_STANDBY_MS } from "./role-aware.ts";
+import type { LogTracker } from "../log-tracker.ts";
+import { HOT_STANDBY_MS } from "../rules/hot-standby-times.ts";
 import type { Standby } from "./standby-state.ts";
 
 /** For how many leases a tail counts as damaged after an error of the disk. */

@@ -6,7 +6,7 @@ import type { KnownTerms } from "../known-terms.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import { isOwnEpoch, whyNotCandidate, type CandidateFacts } from "../rules/takeover.ts";
-import { tailOwners } from "../successor/named-tails.ts";
+import { tailOwners } from "../tail/named-tails.ts";
 import type { SuccessorStatus } from "../successor/successor-status.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
 import { ANY_HOT_STANDBY, HandoverAnswers } from "../switchover/switchover-answers.ts";
@@ -14,7 +14,7 @@ import type { Switchovers } from "../switchover/switchover.ts";
 import type { UndoRequests } from "../undo/undo-requests.ts";
 import { BusyLog } from "./busy-log.ts";
 import { compareSettings } from "./compare-settings.ts";
-import type { LogTracker } from "./log-tracker.ts";
+import type { LogTracker } from "../log-tracker.ts";
 import { RoleAwareRunner } from "./role-aware.ts";
 import { SharedOutage } from "./shared-outage.ts";
 

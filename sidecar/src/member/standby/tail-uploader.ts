@@ -19,7 +19,7 @@ import { untilConformant } from "../conformance.ts";
 import type { Election } from "../election/election.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
-import { tailOwners, unloggedPieces } from "../successor/named-tails.ts";
+import { tailOwners, unloggedPieces } from "../tail/named-tails.ts";
 import { appendRelease } from "./append-release.ts";
 import { HeadStart } from "./head-start.ts";
 import type { Standby } from "./standby-state.ts";

@@ -1,5 +1,5 @@
 import type { MasterExit } from "../master.ts";
-import { SILENT_MS_MAX } from "../standby/role-aware.ts";
+import { SILENT_MS_MAX } from "../rules/hot-standby-times.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 
 /** What the roles report for the status and for the exit code. */

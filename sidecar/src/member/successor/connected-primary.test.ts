@@ -5,7 +5,7 @@ import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { ConnectedPrimary } from "./connected-primary.ts";
 import { decodeMessage, encodeMessage, type PeerMessage } from "./peer-messages.ts";
-import type { Tail } from "./tail.ts";
+import type { Tail } from "../tail/tail.ts";
 
 const named = { member: "b", connection: "c".repeat(32), detectionMs: 1500 };
 

@@ -6,7 +6,7 @@ import type { PeerConnection } from "../../base/peer-network.ts";
 import type { Successor } from "../../log/format/entry.ts";
 import type { Downloads } from "../../replica/follow/follower.ts";
 import { decodeMessage, encodeMessage, type PeerMessage } from "./peer-messages.ts";
-import type { Piece, Tail } from "./tail.ts";
+import type { Piece, Tail } from "../tail/tail.ts";
 
 /**
  * How long to wait for the first ping, as a multiple of `failover.detection`. It takes longer than

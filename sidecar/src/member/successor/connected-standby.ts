@@ -1,7 +1,7 @@
 import type { Clock } from "../../base/clock.ts";
 import type { PeerConnection } from "../../base/peer-network.ts";
 import { encodeMessage, type Hello, type PeerMessage } from "./peer-messages.ts";
-import type { Piece } from "./tail.ts";
+import type { Piece } from "../tail/tail.ts";
 
 /** A standby that lags behind another one for longer than this would be slow to take over. */
 const BEHIND_MS_MAX = 10_000;

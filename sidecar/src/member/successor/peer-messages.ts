@@ -1,6 +1,6 @@
 import * as z from "zod";
 import { FORMAT_VERSIONS } from "../../base/format-versions.ts";
-import type { Piece } from "./tail.ts";
+import type { Piece } from "../tail/tail.ts";
 
 const name = z.string().min(1).max(253);
 

@@ -24,8 +24,8 @@ import {
   PIECE_DATABASES_MAX,
   pieceCost,
   type PieceContent,
-} from "./piece.ts";
-import type { Piece } from "./tail.ts";
+} from "../tail/piece.ts";
+import type { Piece } from "../tail/tail.ts";
 
 /**
  * A piece is late after this multiple of the longest time that the tails have needed recently. Its

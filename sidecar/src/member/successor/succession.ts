@@ -11,7 +11,7 @@ import type { PieceQueue, SendPiece } from "./piece-queue.ts";
 import { StandbyPool, type StandbyPoolDeps } from "./standby-pool.ts";
 import { distanceOf, type SuccessorConfig } from "./successor-config.ts";
 import { problem, type SuccessorProblem, type SuccessorStatus } from "./successor-status.ts";
-import type { Tail } from "./tail.ts";
+import type { Tail } from "../tail/tail.ts";
 
 /** How long a standby may take to answer, as a fraction of `failover.detection`. */
 const ANSWER_OF_DETECTION = 1 / 5;

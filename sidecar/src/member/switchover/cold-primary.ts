@@ -8,10 +8,11 @@
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
-import type { MemberMemory } from "../member-context.ts";
+import type { EntryHeader } from "../../log/format/entry.ts";
+import type { LogTracker } from "../log-tracker.ts";
 import type { FailedTerms } from "../rules/failed-terms.ts";
 import { FAILED_GRACE_MS } from "../rules/decisions.ts";
-import { HOT_STANDBY_MS } from "../standby/role-aware.ts";
+import { HOT_STANDBY_MS } from "../rules/hot-standby-times.ts";
 import type { Term } from "../term/term.ts";
 import { announce, stopAndRelease, type HandoverDeps } from "./handover.ts";
 import { ANY_HOT_STANDBY } from "./switchover-answers.ts";
@@ -32,8 +33,17 @@ export const CATCH_UP_MS = 5000;
 export const SECOND_CATCH_UP_MS = 30_000;
 const ASK_PAUSE_MS = 1000;
 
+/** What this member knew as a standby, before its claim. */
+interface FormerStandby {
+  readonly tracker: Pick<LogTracker, "reconciled">;
+  readonly last: EntryHeader | undefined;
+  readonly roleAware: { readonly isLoaded: boolean };
+  readonly answers: { readonly followsGivingWay: boolean };
+}
+
 interface ColdPrimaryDeps extends HandoverDeps {
-  readonly memory: Pick<MemberMemory, "standby" | "hasGivenWay">;
+  /** See `MemberMemory`. */
+  readonly memory: { readonly standby?: FormerStandby | undefined; hasGivenWay?: boolean };
   readonly terms: { readonly failed: FailedTerms };
 }
 

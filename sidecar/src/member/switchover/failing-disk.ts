@@ -10,7 +10,7 @@ import { codeOf, hasCode, messageOf } from "../../base/errors.ts";
 import { databaseNames } from "../../log/format/file-set.ts";
 import { writeLagBytes } from "../../replica/ship/ship-types.ts";
 import type { DiskCheck, DiskFault } from "../failures/disk-check.ts";
-import type { KnownTerms } from "../known-terms.ts";
+import type { FailedTerms } from "../rules/failed-terms.ts";
 import { FAILED_GRACE_MS } from "../rules/decisions.ts";
 import type { Term } from "../term/term.ts";
 import { releaseUnshipped, shipAndRelease, stopAndRelease, stopMaster } from "./handover.ts";
@@ -30,7 +30,7 @@ const UNPROTECTED_MS_MAX = 20_000;
 
 interface FailingDiskDeps extends HandoverDeps {
   readonly disk: DiskCheck;
-  readonly terms: KnownTerms;
+  readonly terms: { readonly failed: FailedTerms };
   readonly switchovers: Switchovers;
 }
 

@@ -1,6 +1,17 @@
 import { writeLagBytes } from "../../replica/ship/ship-types.ts";
-import type { MemberContext } from "../member-context.ts";
+import type { DiskCheck } from "../failures/disk-check.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps } from "../member-deps.ts";
+import type { RoleBoard } from "../role-board.ts";
 import type { Term } from "../term/term.ts";
+
+interface ProgressDeps {
+  readonly config: MemberConfig;
+  readonly deps: MemberDeps;
+  readonly board: RoleBoard;
+  readonly disk: Pick<DiskCheck, "fault">;
+  readonly stop: AbortSignal;
+}
 
 /**
  * Returns a function that says whether the handover that begins now may wait another
@@ -11,7 +22,7 @@ import type { Term } from "../term/term.ts";
  * and its request doesn't say so. Therefore any sign of an outage ends the wait.
  */
 export function mayWaitForTables(
-  { deps, config, board, disk, stop }: MemberContext,
+  { deps, config, board, disk, stop }: ProgressDeps,
   term: Term,
 ): (to: string) => boolean {
   const sinceMs = deps.clock.monotonicMs();

@@ -15,7 +15,7 @@ import { isEnding, phaseLimitMs, type Phase } from "../rules/term-phases.ts";
 import { watchWriter } from "../status/watch-writer.ts";
 import { barrier, type Barrier, type Primary } from "./barrier.ts";
 import { BarrierWaits } from "./barrier-waits.ts";
-import type { PrimaryTask } from "./primary-task.ts";
+import type { PrimaryTask } from "../primary-task.ts";
 import type { FailoverRecord, FailoverTimer } from "../status/failover-record.ts";
 import { DiskTraffic } from "./disk-traffic.ts";
 import { EpochWriter } from "./epoch-writer.ts";
@@ -25,7 +25,7 @@ import { bucketFailure, findProblemFrom } from "../../../../api/src/problems.ts"
 import { assert, failedAssertionIn } from "../../base/assert.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { CachedBarrier } from "../cached-barrier.ts";
-import type { LogTracker } from "../standby/log-tracker.ts";
+import type { LogTracker } from "../log-tracker.ts";
 import type { LeadershipEnd } from "../election/election.ts";
 import { PieceQueue } from "../successor/piece-queue.ts";
 import type { Succession } from "../successor/succession.ts";

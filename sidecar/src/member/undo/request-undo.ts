@@ -3,15 +3,35 @@ import { MetaMasterError } from "../../base/errors.ts";
 import type { FileSet } from "../../log/format/file-set.ts";
 import { undoRefusal, undoRefused } from "../../replica/undo/undo-refusal.ts";
 import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
-import type { MemberContext } from "../member-context.ts";
-import type { UndoResult, UndoSteps } from "./undo-requests.ts";
+import type { LogTracker } from "../log-tracker.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
+import type { RoleBoard } from "../role-board.ts";
+import type { FailedTerms } from "../rules/failed-terms.ts";
+import type { Switchovers } from "../switchover/switchover.ts";
+import type { Term } from "../term/term.ts";
+import type { UndoRequests, UndoResult, UndoSteps } from "./undo-requests.ts";
 
 const POLL_MS = 200;
 
-type UndoFacts = Pick<
-  MemberContext,
-  "config" | "deps" | "board" | "terms" | "memory" | "undos" | "switchovers"
->;
+interface UndoFacts {
+  readonly config: MemberConfig;
+  readonly deps: MemberDeps;
+  readonly board: RoleBoard;
+  /** See `KnownTerms`. */
+  readonly terms: {
+    readonly failed: FailedTerms;
+    readonly lastPrimary: { readonly member: string; readonly epoch: number } | undefined;
+  };
+  /** See `MemberMemory`. */
+  readonly memory: {
+    readonly replication?: Replication | undefined;
+    readonly standby?: { readonly tracker: LogTracker } | undefined;
+    readonly term?: Term | undefined;
+  };
+  readonly undos: UndoRequests;
+  readonly switchovers: Pick<Switchovers, "pending">;
+}
 
 /**
  * Checks an undo request, downloads its target, and queues it for this member's current or next

@@ -1,5 +1,6 @@
 import { expect, test } from "@jest/globals";
-import { haltFor, withDataAtRisk } from "../../member/failures/halt-reasons.ts";
+import { withDataAtRisk } from "../../member/failures/data-at-risk.ts";
+import { haltFor } from "../../member/rules/halt-reasons.ts";
 import { World } from "../../replica/testing/replica-world.ts";
 import { describeData } from "./describe-data.ts";
 

@@ -9,7 +9,7 @@ import type { MemberEnd } from "../../member/member-end.ts";
 import { Member } from "../../member/member.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { KnownDamage } from "../../replica/disk/known-damage.ts";
-import { FileTail } from "../../member/successor/file-tail.ts";
+import { FileTail } from "../../member/tail/file-tail.ts";
 import { connectBucket } from "./connect-bucket.ts";
 import { describeData } from "./describe-data.ts";
 import { WiredReplica } from "./wired-replica.ts";

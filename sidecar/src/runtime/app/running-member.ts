@@ -25,7 +25,7 @@ import {
   type AcknowledgedWrites,
   type ProcessFacts,
 } from "../http/status-document.ts";
-import type { MemberStatus } from "../../member/status/member-status.ts";
+import type { MemberStatus } from "../../member/member-status.ts";
 import type { Member } from "../../member/member.ts";
 import type { RoleBoard } from "../../member/role-board.ts";
 import type { MemberMetrics } from "../metrics/member-metrics.ts";

@@ -1,7 +1,7 @@
 import type { FileSystem } from "../../base/file-system.ts";
 import { runTask, type TaskDeps } from "../../base/concurrency/run-task.ts";
 import type { Quarantines } from "../../../../api/src/status.ts";
-import type { MemberStatus } from "../../member/status/member-status.ts";
+import type { MemberStatus } from "../../member/member-status.ts";
 import { QuarantineFolder } from "../../replica/disk/files/quarantine-folder.ts";
 
 const CHECK_MS = 2000;

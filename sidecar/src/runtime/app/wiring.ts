@@ -1,7 +1,7 @@
 import type { Logger } from "../../base/logger.ts";
 import type { PeerNetwork } from "../../base/peer-network.ts";
 import type { Problems } from "../../base/problems.ts";
-import type { Tail } from "../../member/successor/tail.ts";
+import type { Tail } from "../../member/tail/tail.ts";
 import type { Election } from "../../member/election/election.ts";
 import type { LeaseElectionDeps } from "../../member/election/lease-election.ts";
 import type { CollectorDeps } from "../../log/collector.ts";

@@ -7,7 +7,7 @@
  * that can't be replicated and the inspection of the master can overrule it. If the sidecar could
  * not look for such findings, a good verdict becomes `NotInspected`.
  */
-import type { MemberStatus } from "../../member/status/member-status.ts";
+import type { MemberStatus } from "../../member/member-status.ts";
 import type { Inspection } from "./master-inspector.ts";
 
 const FILES_SHOWN_MAX = 5;

@@ -1,6 +1,6 @@
 import type { StatusDocument } from "../../../../api/src/status.ts";
 import { targetText, type Undo } from "../../log/format/undos.ts";
-import type { MemberStatus } from "../../member/status/member-status.ts";
+import type { MemberStatus } from "../../member/member-status.ts";
 import type { BucketLoss, Verification } from "../../replica/verify/bucket-repair.ts";
 
 /** What stays the same while the process runs. */

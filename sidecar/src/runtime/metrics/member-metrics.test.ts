@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import type { FailoverRecord } from "../../member/status/failover-record.ts";
-import type { MemberStatus } from "../../member/status/member-status.ts";
+import type { MemberStatus } from "../../member/member-status.ts";
 import { problem } from "../../member/successor/successor-status.ts";
 import { MemberMetrics } from "./member-metrics.ts";
 import { problemFrom } from "../../base/testing/test-problems.ts";

@@ -4,7 +4,7 @@ import { standardError, standardOutput } from "../../base/output.ts";
 import type { Problem } from "../../../../api/src/problems.ts";
 import type { BucketObserver, ObservedCall } from "../../bucket/observed-bucket.ts";
 import type { FailoverRecord } from "../../member/status/failover-record.ts";
-import type { MemberStatus } from "../../member/status/member-status.ts";
+import type { MemberStatus } from "../../member/member-status.ts";
 import type { CheckpointReason } from "../../replica/ship/ship-types.ts";
 import type { ShipMetrics } from "../../replica/ship/ship-config.ts";
 import { phasesOf } from "../../../../api/src/takeover.ts";

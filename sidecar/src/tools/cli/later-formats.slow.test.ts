@@ -25,7 +25,7 @@ import { objectsOf } from "../../log/format/mutable-file-set.ts";
 import { decodeSnapshot } from "../../log/format/snapshot.ts";
 import { DOUBT_SLOTS } from "../../log/log-reader.ts";
 import { compression, header } from "../../log/testing/log-harness.ts";
-import { FileTail } from "../../member/successor/file-tail.ts";
+import { FileTail } from "../../member/tail/file-tail.ts";
 import { StandbyPool } from "../../member/successor/standby-pool.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { decodeState } from "../../replica/disk/local-state.ts";

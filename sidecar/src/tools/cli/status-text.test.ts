@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
-import { haltAdvice, haltFor, haltReasons } from "../../member/failures/halt-reasons.ts";
+import { haltAdvice, haltFor, haltReasons } from "../../member/rules/halt-reasons.ts";
 import { problem } from "../../member/successor/successor-status.ts";
 import { statusExitCode, statusText } from "./status-text.ts";
 import { problemFrom } from "../../base/testing/test-problems.ts";

@@ -1,7 +1,7 @@
 import { Command, type Option } from "commander";
 import { errorCodesByPart } from "../../base/error-codes.ts";
 import { problemSources } from "../../../../api/src/problems.ts";
-import { haltCodes, haltReasons } from "../../member/failures/halt-reasons.ts";
+import { haltCodes, haltReasons } from "../../member/rules/halt-reasons.ts";
 import { buildProgram, addCommonOptions } from "../cli/program.ts";
 import { exitCodes } from "../cli/exit-codes.ts";
 import { schemaRoot, type SchemaNode } from "../../runtime/config/schema-walk.ts";

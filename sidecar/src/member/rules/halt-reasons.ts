@@ -1,7 +1,7 @@
 import { unreadableObjectCodes } from "../../replica/disk/unreadable-object.ts";
 import { errorCodes } from "../../base/error-codes.ts";
 import { MetaMasterError, messageOf, type ErrorCode } from "../../base/errors.ts";
-import { KEEP_DISK, ONLY_COPY, emptyDirectoryAdvice } from "../../base/only-copy.ts";
+import { KEEP_DISK, emptyDirectoryAdvice } from "../../base/only-copy.ts";
 
 /** Why a member waits for a person. The names are stable: `metamaster resume --reason NAME`. */
 export const haltReasons = {
@@ -181,19 +181,6 @@ export function haltAdvice(halt: Halt): string {
 
   const lastStep = isClearedByRestart(halt) ? "restart this member" : "resume";
   return `${hint} Then ${lastStep}.`;
-}
-
-/**
- * Returns the halt with a description of the data on this disk appended to its message, if
- * following its advice could lose that data. Otherwise returns the halt unchanged.
- */
-export async function withDataAtRisk(
-  halt: Halt,
-  describeData: (() => Promise<string>) | undefined,
-): Promise<Halt> {
-  const isAtRisk = `${halt.hint} ${haltReasons[halt.reason].remedy}`.includes(ONLY_COPY);
-  if (!isAtRisk || describeData === undefined) return halt;
-  return { ...halt, message: `${halt.message} ${await describeData()}` };
 }
 
 /** Whether the text is a reason for a halt that this version knows. */

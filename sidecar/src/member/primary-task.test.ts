@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { MetaMasterError } from "../../base/errors.ts";
-import { World, type Machine } from "../testing/member-world.ts";
+import { MetaMasterError } from "../base/errors.ts";
+import { World, type Machine } from "./testing/member-world.ts";
 
 let world: World;
 let a: Machine;

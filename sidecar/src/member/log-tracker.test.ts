@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
-import type { Operation } from "../../log/format/entry.ts";
-import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
-import { World } from "../../replica/testing/replica-world.ts";
+import type { Operation } from "../log/format/entry.ts";
+import { EMPTY_FILE_SET } from "../log/format/file-set.ts";
+import { World } from "../replica/testing/replica-world.ts";
 import { AheadTracker } from "./log-tracker.ts";
 
 test("a trim inside an unfinished group, which the claim voids, still takes effect", async () => {

@@ -1,21 +1,21 @@
-import type { MasterStart } from "../../../../api/src/status.ts";
-import { codeOf } from "../../base/errors.ts";
-import type { Position } from "../../log/format/entry.ts";
-import type { Undo } from "../../log/format/undos.ts";
-import type { ShipStatus } from "../../replica/ship/ship-types.ts";
-import type { UndoDownload } from "../../replica/undo/prepared-undo.ts";
-import type { FailoverRecord } from "./failover-record.ts";
-import { haltAdvice, haltReasons, type Halt } from "../failures/halt-reasons.ts";
-import type { FailedRollout, KnownTerms } from "../known-terms.ts";
-import type { MemberConfig } from "../member-config.ts";
-import type { MemberDeps } from "../member-deps.ts";
-import { whyNotCandidate } from "../rules/takeover.ts";
-import type { Standby } from "../standby/standby-state.ts";
-import type { Term } from "../term/term.ts";
-import type { StatusRecord } from "./status-record.ts";
-import type { SuccessorStatus } from "../successor/successor-status.ts";
-import { disabledSuccessorStatus } from "../term/make-succession.ts";
-import type { RoleBoard, RoleState } from "../role-board.ts";
+import type { MasterStart } from "../../../api/src/status.ts";
+import { codeOf } from "../base/errors.ts";
+import type { Position } from "../log/format/entry.ts";
+import type { Undo } from "../log/format/undos.ts";
+import type { ShipStatus } from "../replica/ship/ship-types.ts";
+import type { UndoDownload } from "../replica/undo/prepared-undo.ts";
+import type { FailoverRecord } from "./status/failover-record.ts";
+import { haltAdvice, haltReasons, type Halt } from "./rules/halt-reasons.ts";
+import type { FailedRollout, KnownTerms } from "./known-terms.ts";
+import type { MemberConfig } from "./member-config.ts";
+import type { MemberDeps } from "./member-deps.ts";
+import { whyNotCandidate } from "./rules/takeover.ts";
+import type { Standby } from "./standby/standby-state.ts";
+import type { Term } from "./term/term.ts";
+import type { StatusRecord } from "./status/status-record.ts";
+import type { SuccessorStatus } from "./successor/successor-status.ts";
+import { disabledSuccessorStatus } from "./term/make-succession.ts";
+import type { RoleBoard, RoleState } from "./role-board.ts";
 
 /** What a member reports about itself at one moment. */
 export interface MemberStatus {

@@ -1,9 +1,9 @@
-import type { Position, ReadEntry } from "../../log/format/entry.ts";
-import { MutableFileSet, isAboutObjects } from "../../log/format/mutable-file-set.ts";
-import type { FileSet } from "../../log/format/file-set.ts";
-import type { LogReader } from "../../log/log-types.ts";
-import type { Downloads, Follower } from "../../replica/follow/follower.ts";
-import type { Reconciled } from "../../replica/reconcile/reconciled.ts";
+import type { Position, ReadEntry } from "../log/format/entry.ts";
+import { MutableFileSet, isAboutObjects } from "../log/format/mutable-file-set.ts";
+import type { FileSet } from "../log/format/file-set.ts";
+import type { LogReader } from "../log/log-types.ts";
+import type { Downloads, Follower } from "../replica/follow/follower.ts";
+import type { Reconciled } from "../replica/reconcile/reconciled.ts";
 
 /**
  * How a standby tracks the log: it applies every entry, or only reads them if its disk is ahead of
