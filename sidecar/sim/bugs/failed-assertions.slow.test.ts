@@ -158,8 +158,8 @@ function surplusPiece(): PlantedBug {
     ...wrongOffset(),
     tail: (tail) =>
       overriding(tail, {
-        read: async (connection, after) => {
-          const { last, pieces } = await tail.read(connection, after);
+        read: async (connection, after, bytesMax) => {
+          const { last, pieces } = await tail.read(connection, after, bytesMax);
           const surplus = isDue() ? [{ number: last + 1, bytes: new Uint8Array() }] : [];
           return { last, pieces: [...pieces, ...surplus] };
         },

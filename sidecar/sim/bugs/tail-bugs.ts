@@ -38,7 +38,7 @@ function releaseWithoutRest(): PlantedBug {
 /** `repeats-pieces` */
 function repeatLoggedPiece(): PlantedBug {
   return inTail("LostPrimary", (tail) => ({
-    read: (connection, after) => tail.read(connection, Math.max(0, after - 1)),
+    read: (connection, after, bytesMax) => tail.read(connection, Math.max(0, after - 1), bytesMax),
   }));
 }
 
@@ -51,8 +51,8 @@ function keepTailInMemory(): PlantedBug {
         hasPieces = true;
         return tail.append(...given);
       },
-      read: async (connection, after) =>
-        hasPieces ? await tail.read(connection, after) : nothingAfter(after),
+      read: async (connection, after, bytesMax) =>
+        hasPieces ? await tail.read(connection, after, bytesMax) : nothingAfter(after),
     };
   });
 }
@@ -70,8 +70,8 @@ function clearTailOnConnect(): PlantedBug {
         isCleared = false;
         return tail.append(...given);
       },
-      read: async (connection, after) =>
-        isCleared ? nothingAfter(after) : await tail.read(connection, after),
+      read: async (connection, after, bytesMax) =>
+        isCleared ? nothingAfter(after) : await tail.read(connection, after, bytesMax),
     };
   });
 }
@@ -88,9 +88,9 @@ function trustNewVolume(): PlantedBug {
         return id;
       },
       id: async () => ids.get(member),
-      read: async (connection, after) =>
+      read: async (connection, after, bytesMax) =>
         (await tail.id()) === ids.get(member)
-          ? await tail.read(connection, after)
+          ? await tail.read(connection, after, bytesMax)
           : nothingAfter(after),
     }),
     withFault("Wipe"),
@@ -102,8 +102,8 @@ function trustRolledBackTail(): PlantedBug {
   return inTail(
     "DamagedTail",
     (tail) => ({
-      read: async (connection, after) => {
-        const { last, pieces } = await tail.read(connection, after);
+      read: async (connection, after, bytesMax) => {
+        const { last, pieces } = await tail.read(connection, after, bytesMax);
         return { last: Math.max(last, after), pieces };
       },
     }),
@@ -116,8 +116,8 @@ function ignoreDamagedTail(): PlantedBug {
   return inTail(
     "DamagedTail",
     (tail) => ({
-      read: (connection, after) =>
-        tail.read(connection, after).catch((error: unknown) => {
+      read: (connection, after, bytesMax) =>
+        tail.read(connection, after, bytesMax).catch((error: unknown) => {
           if (hasCode(error, "TailDamaged")) return nothingAfter(after);
           throw error;
         }),
@@ -136,7 +136,8 @@ function takeOldPieces(): PlantedBug {
         connections.set(member, connection);
         return tail.append(connection, ...rest);
       },
-      read: (connection, after) => tail.read(connections.get(member) ?? connection, after),
+      read: (connection, after, bytesMax) =>
+        tail.read(connections.get(member) ?? connection, after, bytesMax),
     }),
     ({ master }) => ({
       members: 2,
@@ -148,8 +149,8 @@ function takeOldPieces(): PlantedBug {
 /** `drops-too-early`: a tail drops pieces that the log doesn't have yet. */
 function dropPiecesEarly(): PlantedBug {
   return inTail("LostPrimary", (tail) => ({
-    read: async (connection, after) => {
-      const { last, pieces } = await tail.read(connection, after);
+    read: async (connection, after, bytesMax) => {
+      const { last, pieces } = await tail.read(connection, after, bytesMax);
       return { last, pieces: pieces.slice(-1) };
     },
   }));

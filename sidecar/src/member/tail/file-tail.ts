@@ -12,7 +12,7 @@ import {
   type TailPaths,
 } from "./tail-quarantine.ts";
 import { TailRing, type RingEnd } from "./tail-ring.ts";
-import { PIECE_OVERHEAD_BYTES, type Piece, type Tail, type TailContent } from "./tail.ts";
+import { costOf, type Piece, type Tail, type TailContent } from "./tail.ts";
 
 /**
  * The limit for pieces that wait in memory for the disk. They could pile up, because the primary
@@ -151,12 +151,26 @@ export class FileTail implements Tail {
    * Reads the connection's pieces with numbers above `after`. Throws `TailDamaged` if the file is
    * missing, or a piece that may have been synced can't be read.
    */
-  read(connection: string, after: number): Promise<TailContent> {
+  read(connection: string, after: number, bytesMax = Infinity): Promise<TailContent> {
     return this.#inOrder(async () => {
       const content = await this.#withRing("read", (ring) => ring.read(connection, after));
       if (content === undefined) throw this.#error("TailDamaged", "is missing");
-      return content;
+      let bytes = 0;
+      const fitting = content.pieces.filter((piece, index) => {
+        bytes += costOf(piece);
+        return index === 0 || bytes <= bytesMax;
+      });
+      return { last: content.last, pieces: fitting };
     });
+  }
+
+  get capacityBytes(): number {
+    return this.#bytesMax;
+  }
+
+  /** Does nothing, because the file has a fixed size. */
+  trim(): void {
+    // The next append overwrites the pieces that the log has.
   }
 
   /**
@@ -383,9 +397,4 @@ export class FileTail implements Tail {
     const path = this.#path;
     return new MetaMasterError(code, `The tail ${path} ${what}.`, { details: { path } });
   }
-}
-
-/** Returns how many bytes a piece may take in the tail, including its overhead. */
-function costOf({ bytes }: Piece): number {
-  return bytes.length + PIECE_OVERHEAD_BYTES;
 }

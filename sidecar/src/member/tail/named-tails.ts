@@ -51,7 +51,7 @@ export async function unloggedPieces(
 
   const { connection, tails } = successor;
   await checkTailId(tail, member, header);
-  const { last, pieces } = await tail.read(connection, tails.logged);
+  const { last, pieces } = await tail.read(connection, tails.logged, Infinity);
   if (last < tails.synced) {
     throw new MetaMasterError(
       "TailDamaged",

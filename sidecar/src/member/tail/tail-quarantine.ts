@@ -49,7 +49,7 @@ export async function lostPieces(
 
   try {
     // Read even if `head` shows no later piece, because a newer head may be damaged.
-    const { pieces } = await tail.read(connection, logged);
+    const { pieces } = await tail.read(connection, logged, Infinity);
     if (pieces.length === 0) return undefined;
     const { operations, sequences } = mergePieces(pieces.map(({ bytes }) => decodePiece(bytes)));
     return { epoch, claim, count: pieces.length, operations, sequences };

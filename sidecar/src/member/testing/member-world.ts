@@ -347,4 +347,11 @@ export class World {
 }
 
 const refuse = (): Promise<never> => Promise.reject(new Error("This model has no tail."));
-export const noTail: Tail = { id: refuse, prepare: refuse, append: refuse, read: refuse };
+export const noTail: Tail = {
+  id: refuse,
+  prepare: refuse,
+  capacityBytes: 0,
+  append: refuse,
+  trim: () => {},
+  read: refuse,
+};
