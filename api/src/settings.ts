@@ -9,7 +9,7 @@ export const DEFAULTS = {
   durability: "OnReply",
   gate: "HoldProcess",
   restoreInPlace: "Forbid",
-  barrier: { waitFor: "Standby" },
+  barrier: { waitFor: "Standby", maxBacklog: "1GiB" },
   wal: { maxDelay: "500ms", maxRetained: "8GiB" },
   checkpoint: { interval: "5m", walBytes: "256MiB" },
   retention: { snapshots: 3, window: "24h", gracePeriod: "1h" },

@@ -21,7 +21,7 @@ import {
   type Hello,
   type PeerMessage,
 } from "../../sidecar/src/member/successor/peer-messages.ts";
-import { encodePiece } from "../../sidecar/src/member/tail/piece.ts";
+import { encodeOperations } from "../../sidecar/src/log/format/operation-codec.ts";
 import { TailRing } from "../../sidecar/src/member/tail/tail-ring.ts";
 import type { LocalState } from "../../sidecar/src/replica/disk/local-state.ts";
 import { openSystem } from "../../sidecar/src/runtime/app/system.ts";
@@ -81,12 +81,18 @@ const fields = {
 };
 
 const id = "0123456789abcdef".repeat(2);
-const piece = encodePiece({
-  operations: [{ type: "append", file: "db/1.log", offset: 7, bytes: Buffer.alloc(5000, "wal") }],
-  sequences: [{ database: "db", first: "1", last: "2" }],
-});
-// `isHot` is a hint that needs no new version, because a reader ignores fields that it doesn't know.
-const hello: Required<Omit<Hello, "isHot">> = {
+// A piece of version 0.4.0. The messages carry a piece as it is, and its format is part of the tail's.
+const ranges = Buffer.from(JSON.stringify([{ database: "db", first: "1", last: "2" }]));
+const piece = Buffer.concat([
+  Buffer.of(ranges.length, 0, 0, 0),
+  ranges,
+  ...encodeOperations([
+    { type: "append", file: "db/1.log", offset: 7, bytes: Buffer.alloc(5000, "wal") },
+  ]),
+]);
+// The omitted fields and the message `Probe` need no new version. A reader ignores fields that it
+// doesn't know, and closes a connection that begins with an unknown message, which answers a probe.
+const hello: Required<Omit<Hello, "isHot" | "secret" | "resumes">> = {
   cluster: "c",
   epoch: 1,
   member: "m",
@@ -95,7 +101,9 @@ const hello: Required<Omit<Hello, "isHot">> = {
   zone: "z",
   tail: id,
 };
-const messages: { [Type in PeerMessage["type"]]: Extract<PeerMessage, { type: Type }> } = {
+const messages: {
+  [Type in Exclude<PeerMessage["type"], "Probe">]: Extract<PeerMessage, { type: Type }>;
+} = {
   Hello: { type: "Hello", hello },
   Grant: { type: "Grant", slot: 2, receivedBytes: 3 },
   Synced: { type: "Synced", number: 4 },

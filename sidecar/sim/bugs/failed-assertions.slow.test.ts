@@ -91,16 +91,16 @@ function piecesWithoutTails(): PlantedBug {
 /** An assertion fails when the pieces reach the log, after their round has ended. */
 const failedBatch = (): PlantedBug => ({
   install: () => {
-    const isDue = onlyCall(10);
+    const isDue = onlyCall(3);
     return patched(
       PieceQueue.prototype,
-      "offer",
-      (offer) =>
-        function (this: PieceQueue, draft, dueMs) {
-          const piece = offer.call(this, draft, dueMs);
-          if (piece === undefined || !isDue()) return piece;
-          const entry = piece.entry.finally(() => assert(false, "the batch is wrong"));
-          return { ...piece, entry };
+      "onLogged",
+      (onLogged) =>
+        function (this: PieceQueue, listener) {
+          onLogged.call(this, (...given) => {
+            assert(!isDue(), "the batch is wrong");
+            listener(...given);
+          });
         },
     );
   },

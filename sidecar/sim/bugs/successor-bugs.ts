@@ -90,23 +90,12 @@ function countFirstPieces(): PlantedBug {
 }
 
 function countEveryPiece(): () => void {
-  let synced = Promise.resolve();
-  return undoAll(
-    inQueue(
-      "begin",
-      (begin) =>
-        function (this: PieceQueue, send) {
-          begin.call(this, (piece, logged) => (synced = send(piece, logged)));
-        },
-    ),
-    inQueue(
-      "offer",
-      (offer) =>
-        function (this: PieceQueue, draft, dueMs) {
-          const piece = offer.call(this, draft, dueMs);
-          return piece && { ...piece, synced: synced.then(() => 0) };
-        },
-    ),
+  return inQueue(
+    "begin",
+    (begin) =>
+      function (this: PieceQueue, tails) {
+        return begin.call(this, tails, () => Promise.resolve());
+      },
   );
 }
 
@@ -125,28 +114,18 @@ function undoAll(...undos: readonly (() => void)[]): () => void {
 
 /** `counts-late`: pieces are sent until the drop is durable. */
 function sendPiecesDuringDrop(): PlantedBug {
-  const follow = Reflect.get(PieceQueue.prototype, "follow");
   return {
     ...inScript("LostSuccessor", {}, slowBucket),
     install: () =>
-      undoAll(
-        inQueue(
-          "follow",
-          () =>
-            function (this: PieceQueue, draft) {
-              if (!isDrop(draft)) return follow.call(this, draft);
-              this.flush();
-              return draft;
-            },
-        ),
-        inQueue(
-          "markDurable",
-          (followed) =>
-            function (this: PieceQueue, draft) {
-              if (isDrop(draft)) follow.call(this, draft);
-              followed.call(this, draft);
-            },
-        ),
+      inQueue(
+        "appendInOrder",
+        (append) =>
+          async function (this: PieceQueue, draft, store, signal) {
+            if (!isDrop(draft)) return await append.call(this, draft, store, signal);
+            const unnoticed = { ...draft, kind: "heartbeat" } as const;
+            const appended = await append.call(this, unnoticed, () => store(draft), signal);
+            return await append.call(this, draft, async () => appended, signal);
+          },
       ),
   };
 }
@@ -154,15 +133,15 @@ function sendPiecesDuringDrop(): PlantedBug {
 /** `drop-overtakes` */
 function dropBeforePieces(): PlantedBug {
   return {
-    ...inScript("LostSuccessor", {}, ({ ship }) => ({ ship: { ...ship, maxDelayMs: 500 } })),
+    ...inScript("Leaving", {}, ({ ship }) => ({ ship: { ...ship, maxDelayMs: 500 } })),
     install: () =>
       inQueue(
-        "follow",
-        (follow) =>
-          function (this: PieceQueue, draft) {
-            if (!isDrop(draft)) return follow.call(this, draft);
-            queueMicrotask(() => follow.call(this, draft));
-            return draft;
+        "appendInOrder",
+        (append) =>
+          function (this: PieceQueue, draft, store, signal) {
+            const early = isDrop(draft) ? store(draft) : undefined;
+            early?.catch(() => undefined);
+            return append.call(this, draft, (whole) => early ?? store(whole), signal);
           },
       ),
   };
@@ -170,7 +149,6 @@ function dropBeforePieces(): PlantedBug {
 
 /** `passes-an-entry`: a piece doesn't wait for earlier data that goes to the bucket alone. */
 function passEarlierEntry(): PlantedBug {
-  const followed = Reflect.get(PieceQueue.prototype, "markDurable");
   return {
     ...inScript("LostBoth", { tailBytes: 4096 }, ({ master }) => ({
       ...slowBucket(),
@@ -183,15 +161,14 @@ function passEarlierEntry(): PlantedBug {
       undoAll(
         patched(AppendQueue.prototype, "idle", () => async () => undefined),
         inQueue(
-          "follow",
-          (follow) =>
-            function (this: PieceQueue, draft) {
-              const named = follow.call(this, draft);
-              followed.call(this, draft);
-              return named;
+          "appendInOrder",
+          (append) =>
+            function (this: PieceQueue, draft, store, signal) {
+              const { kind } = draft;
+              const unnoticed = kind === "wal" ? ({ ...draft, kind: "heartbeat" } as const) : draft;
+              return append.call(this, unnoticed, (whole) => store({ ...whole, kind }), signal);
             },
         ),
-        inQueue("markDurable", () => () => undefined),
       ),
   };
 }

@@ -1,8 +1,9 @@
 import { messageOf } from "../../src/base/errors.ts";
 import type { EntryHeader } from "../../src/log/format/entry.ts";
+import type { Draft } from "../../src/log/log-types.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import { FileTail } from "../../src/member/tail/file-tail.ts";
-import { unloggedPieces } from "../../src/member/tail/named-tails.ts";
+import { unloggedEntries } from "../../src/member/tail/named-tails.ts";
 import { Disk } from "../environment/disk.ts";
 import { Scheduler } from "../environment/scheduler.ts";
 import { SimulatedFileSystem } from "../environment/sim-file-system.ts";
@@ -54,7 +55,13 @@ export async function checkDurable(
       // and lacks those that came later.
       const tries = deps.disksOf(owner).map(async (disk) => {
         const rest = await syncedRest(deps, disk, owner, header);
-        check(ReferenceFileSet.after(last.files, rest?.operations ?? []), "with this tail");
+        check(
+          ReferenceFileSet.after(
+            last.files,
+            rest.flatMap(({ operations }) => operations),
+          ),
+          "with this tail",
+        );
       });
       await Promise.any(tries).catch(({ errors }: AggregateError) => {
         const what = `the synced tail of ${owner} is of no use: ${errors.map(messageOf).join(" ")}`;
@@ -64,13 +71,13 @@ export async function checkDurable(
   );
 }
 
-/** What the owner would append after a power failure right now. */
-function syncedRest(
+/** What would take effect if the owner appended its tail after a power failure right now. */
+async function syncedRest(
   { tailBytes, random }: DurabilityCheckerDeps,
   original: Disk,
   owner: string,
   header: EntryHeader,
-): ReturnType<typeof unloggedPieces> {
+): Promise<Draft[]> {
   const disk = new Disk(0n, () => 0);
   disk.makeDirectory(folders.root);
   if (original.exists(folders.tail)) {
@@ -79,5 +86,8 @@ function syncedRest(
   const process = new SimulatedProcess(new Scheduler(), "a check");
   const fs = new SimulatedFileSystem(disk, process, random, AT_ONCE);
   const logger = new Trace(() => 0).logger(owner);
-  return unloggedPieces(new FileTail(folders, tailBytes, { fs, random, logger }), owner, header);
+  const tail = new FileTail(folders, tailBytes, { fs, random, logger });
+  const entries: Draft[] = [];
+  for await (const entry of unloggedEntries(tail, owner, header)) entries.push(entry);
+  return entries.slice(0, entries.findLastIndex(({ more }) => !more) + 1);
 }

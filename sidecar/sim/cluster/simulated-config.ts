@@ -92,7 +92,7 @@ function memberConfigOf(deps: Simulated): MemberConfig {
             detectionMs: successor.detectionMs,
             waitFor: successor.waitFor,
             topology: topologyOf(successor, name),
-            pieces: { bodyBytesMax: successor.tailBytes },
+            pieces: { ...defaults.successor.pieces, bodyBytesMax: successor.tailBytes },
           },
   };
   const timed = ["Compaction", "SharedOutage", "SlowStore", "Handover", "StalledStore"];

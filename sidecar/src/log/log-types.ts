@@ -128,8 +128,8 @@ export interface Draft {
   readonly successor?: Successor | undefined;
   readonly acceptedLoss?: AcceptedLoss | undefined;
   /**
-   * The time of a draft that is made of pieces, which is that of its last piece. Any other entry
-   * gets the time of the call to `append`.
+   * The time of a draft that is made of pieces, which is that of its last piece. Without it, an
+   * entry gets the time of the call to `append`.
    */
   readonly wallTimeMs?: number | undefined;
   /**
@@ -158,34 +158,46 @@ export interface Appended {
   readonly size: number;
 }
 
-/** A draft and the durable entry that it became. */
-export interface StoredDraft {
-  readonly draft: Draft;
-  readonly appended: Appended;
-}
-
-/** The progress of a piece, which is a draft that goes to the tails before it goes to the log. */
-export interface SentPiece {
-  /** Resolves when both tails have the piece, with the milliseconds that took. May never settle. */
-  readonly synced: Promise<number>;
-  /** Resolves when the piece is in the log. All pieces of one entry share the same object. */
-  readonly entry: Promise<StoredDraft>;
-}
-
-/** Sends drafts to the tails of primary and successor first, and appends them later. */
+/**
+ * Sends drafts to the tails of primary and successor first, and appends them later. Such a draft is
+ * a "piece". The pieces that the log lacks are the "backlog".
+ */
 export interface PieceWriter {
-  /** Whether a successor with a tail is named, so that small drafts can become pieces. */
+  /** Whether a successor with a tail is named, so that drafts can become pieces. */
   readonly hasTails: boolean;
-  /** Whether `offer` would take the draft now, if all earlier data were durable or in pieces. */
+  /**
+   * Whether the bucket is unavailable, or lacks more pieces than it takes in a few seconds. An
+   * entry that is no piece would then stop all later writes for a long time.
+   */
+  readonly isBehind: boolean;
+  /** The largest size of a draft's body that `accepts`, while `hasTails` is true. */
+  readonly bodyBytesMax: number;
+  /** Whether the draft can be a piece, once there is room and all earlier entries are durable. */
   accepts(draft: Draft): boolean;
+  /** Whether the backlog has room for this draft now. */
+  hasRoom(draft: Draft): boolean;
+  /** Resolves when `hasRoom` is true, or `accepts` is false. */
+  untilRoom(draft: Draft, signal: AbortSignal): Promise<void>;
   /**
    * Sends the draft to both tails as a piece. Returns undefined if that is not possible now, and
    * the caller must then append the draft to the log itself. The piece's upload to the bucket
    * begins by the monotonic time `dueMs`, unless an earlier upload is still in flight then.
+   *
+   * The result resolves when the piece is durable: with the milliseconds that both tails took, or
+   * with undefined if the log had it first. It rejects if the log takes no more entries.
    */
-  offer(draft: Draft, dueMs: number): SentPiece | undefined;
+  offer(draft: Draft, dueMs: number): Promise<number | undefined> | undefined;
   /** Appends the pieces that the log lacks without further delay. */
   flush(): void;
+  /**
+   * Resolves when the log has all pieces that were offered before the call, and rejects if it never
+   * will. Each waiting call holds memory for as long as the bucket is unavailable.
+   */
+  untilLogged(): Promise<void>;
+  /** Sets the one listener that is called, in order, for each stored entry that is made of pieces. */
+  onLogged(listener: (draft: Draft, appended: Appended) => void): void;
+  /** Throws the reason if the log will never get the backlog. */
+  throwIfFailed(): void;
 }
 
 /**
@@ -252,4 +264,4 @@ export type RecoveryWriter = (
   last: EntryHeader,
   end: Position,
   signal: AbortSignal,
-) => Promise<Pick<LogWriter, "append" | "position" | "lastError">>;
+) => Promise<Pick<LogWriter, "append" | "position" | "lastError" | "bodyBytesTarget">>;

@@ -39,6 +39,13 @@ export interface StandbyAnswers {
    */
   takeProof(slot: number, connection: string, signal: AbortSignal): Promise<boolean>;
   /**
+   * Records that a tail has the pieces of `connection` up to number `piece`. `slot` is that of the
+   * last claim.
+   */
+  reportTail(slot: number, connection: string, piece: number, signal: AbortSignal): Promise<void>;
+  /** Returns the highest number that `reportTail` has recorded for a connection, or 0. */
+  longestTail(slot: number, connection: string, signal: AbortSignal): Promise<number>;
+  /**
    * Writes and deletes a test object, and so rejects if the bucket would not accept a claim. `slot`
    * is that of the last claim.
    */
@@ -52,6 +59,7 @@ const PROOF = "_";
  * empty object.
  */
 const TRIAL_BYTES = 2048;
+const TAIL = `${PROOF}tail.`;
 const REFUSAL = /^_no\.(\w+)\.(.+)$/;
 const ANSWER_KEY = /^\d{20}\/[^/]+$/;
 
@@ -130,6 +138,19 @@ export class BucketStandbyAnswers implements StandbyAnswers {
     if ((await this.#bucket.head(key, { signal })) === undefined) return false;
     await this.#bucket.delete(key, { signal });
     return true;
+  }
+
+  /** Stores an empty object whose name says where a tail ends. */
+  reportTail(slot: number, connection: string, piece: number, signal: AbortSignal): Promise<void> {
+    return this.answer(slot, `${TAIL}${connection}.${piece}`, signal);
+  }
+
+  /** Returns the highest number that `reportTail` has recorded for a connection, or 0. */
+  async longestTail(slot: number, connection: string, signal: AbortSignal): Promise<number> {
+    const prefix = `${standbyFolder(slot)}${TAIL}${connection}.`;
+    const { objects } = await this.#bucket.list(prefix, { signal });
+    const pieces = objects.map(({ key }) => Number(key.slice(prefix.length)));
+    return Math.max(0, ...pieces.filter((piece) => Number.isSafeInteger(piece)));
   }
 
   /** Writes and deletes a test object, and so rejects if the bucket would not accept a claim. */

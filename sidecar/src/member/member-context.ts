@@ -9,6 +9,7 @@ import type { RoleBoard } from "./role-board.ts";
 import type { Standby } from "./standby/standby-state.ts";
 import type { TailUploader } from "./standby/tail-uploader.ts";
 import type { StatusRecord } from "./status/status-record.ts";
+import type { PrimaryLink } from "./successor/primary-link.ts";
 import type { Switchovers } from "./switchover/switchover.ts";
 import type { MasterSupervisor } from "./term/master-supervisor.ts";
 import type { Probation, Term } from "./term/term.ts";
@@ -29,6 +30,7 @@ export interface MemberContext {
   readonly supervisor: MasterSupervisor;
   readonly switchovers: Switchovers;
   readonly undos: UndoRequests;
+  readonly link: PrimaryLink;
   readonly tailUploader: TailUploader;
   /** See `Member.setProbation`. */
   readonly probation: () => Probation | undefined;

@@ -4,6 +4,7 @@ import type { DiskSpace } from "../base/file-system.ts";
 import type { Logger } from "../base/logger.ts";
 import type { PeerNetwork } from "../base/peer-network.ts";
 import type { ClaimAfter } from "./tail/tail-quarantine.ts";
+import type { NamingStore } from "./successor/naming-file.ts";
 import type { Tail } from "./tail/tail.ts";
 import type { Random } from "../base/random.ts";
 import type { Problems } from "../base/problems.ts";
@@ -42,6 +43,7 @@ export interface MemberDeps {
   /** Undefined without `peer.address`. */
   readonly peers: PeerNetwork | undefined;
   readonly tail: Tail;
+  readonly naming: NamingStore;
   /**
    * Moves the tail to quarantine if it has writes that were given up. See `FileTail.quarantine`.
    */

@@ -39,6 +39,7 @@ import { runSyncing } from "./roles/syncing.ts";
 import { statusOf, type MemberStatus } from "./member-status.ts";
 import { StatusRecord } from "./status/status-record.ts";
 import { acceptLoss, planLoss, type LossAccepted, type LossPlan } from "./standby/accept-loss.ts";
+import { PrimaryLink } from "./successor/primary-link.ts";
 import { TailUploader } from "./standby/tail-uploader.ts";
 import type { Probation, Term } from "./term/term.ts";
 import type { UndoRequest } from "../replica/undo/undo-watch.ts";
@@ -68,6 +69,7 @@ export class Member {
   readonly #terms: KnownTerms;
   readonly #failures: RepeatedFailures;
   readonly #supervisor: MasterSupervisor;
+  readonly #link: PrimaryLink;
   #probation: () => Probation | undefined = () => undefined;
   #hasStarted = false;
 
@@ -80,6 +82,7 @@ export class Member {
     );
     this.#board = board;
 
+    this.#link = new PrimaryLink(config, deps);
     this.#disk = new DiskCheck(clock, config.diskCheckMs);
     this.#switchovers = new Switchovers(clock);
     this.#undos = new UndoRequests(clock);
@@ -176,10 +179,12 @@ export class Member {
     const life = new Scope();
     void this.#disk.run(this.#deps.probeDisk, life.signal);
     try {
+      await this.#link.resumeStored();
       return await this.#runRoles(context);
     } finally {
       life.abort(CANCELLED);
       await context.tailUploader.stop();
+      await this.#link.stop(this.#forceStop.signal);
     }
   }
 
@@ -405,7 +410,7 @@ export class Member {
   /** Returns the parts of the member's context that already exist before `run` is called. */
   get #shared(): Pick<
     MemberContext,
-    "config" | "deps" | "board" | "terms" | "memory" | "status" | "undos"
+    "config" | "deps" | "board" | "terms" | "memory" | "status" | "undos" | "link"
   > {
     return {
       config: this.#config,
@@ -415,6 +420,7 @@ export class Member {
       memory: this.#memory,
       status: this.#status,
       undos: this.#undos,
+      link: this.#link,
     };
   }
 

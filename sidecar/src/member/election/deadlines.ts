@@ -52,6 +52,11 @@ export interface Grant {
   /** When the newest answered ping was sent. Infinity if the successor has given up its role. */
   readonly sentMs: number;
   readonly detectionMs: number;
+  /**
+   * The log certainly names tails, so only their two owners can end the epoch. The grant then lets
+   * the primary lead without any other proof.
+   */
+  readonly isLease?: boolean;
 }
 
 /** The latest confirmed writes and answers that allow a primary to lead. */
@@ -69,13 +74,14 @@ export interface Proofs {
 /**
  * Computes when a primary must renew its leadership, and when its master must stop (rules 5 and 22
  * in docs/protocol.md). The later of its last writes to the Lease and to the log counts. A
- * successor's grant can only make the master stop earlier.
+ * successor's grant takes their place if it `isLease`, and can otherwise only shorten the time.
  */
 export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
   const { leaseSentMs, logSentMs, grant } = proofs;
   const provenMs = Math.max(leaseSentMs ?? -Infinity, logSentMs);
-  const byLease = limitsOf(provenMs, leaseMs);
-  const byGrant = grant === undefined ? byLease : limitsOf(grant.sentMs, grant.detectionMs);
+  const byProof = limitsOf(provenMs, leaseMs);
+  const byGrant = grant === undefined ? byProof : limitsOf(grant.sentMs, grant.detectionMs);
+  const byLease = grant?.isLease === true ? byGrant : byProof;
   return {
     ...(byGrant.deadMs < byLease.deadMs ? byGrant : byLease),
     stopMs: Math.min(byLease.stopMs, byGrant.stopMs),

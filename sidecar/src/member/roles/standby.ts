@@ -34,16 +34,16 @@ export async function runStandby(
   const problems = deps.problems.childUntil(scope.signal);
   const duties = new StandbyDuties(context, standby, problems);
   standby.successor = () => duties.status;
-  standby.disconnect = () => duties.disconnect();
   watchTakeover(problems, deps.clock, () => standby.facts);
 
   try {
-    return await follow(context, standby, duties, problems);
+    const next = await follow(context, standby, duties, problems);
+    if (next.to === "Promoting") context.link.disconnect();
+    return next;
   } finally {
     scope.abort(CANCELLED);
-    await duties.end();
+    duties.end();
     standby.successor = undefined;
-    standby.disconnect = undefined;
   }
 }
 
@@ -158,13 +158,13 @@ function nextStep(
 ): StandbyStep {
   const { clock, election } = context.deps;
   const { facts: candidate, mayHoldLease } = standby;
-  const { tails, silence } = duties;
-  const yields = standby.outage.updateHeadStart();
-  const facts = { candidate, isAtEnd, tails, silence, yields, mayHoldLease };
+  const { tails, silence, mayBeLeading } = duties;
+  const yields = standby.outage.updateHeadStart() || duties.yieldsToLongerTail;
+  const facts = { candidate, isAtEnd, tails, silence, mayBeLeading, yields, mayHoldLease };
   if (wantsToLead(facts)) standby.wantToLead();
   const step = standbyStep(facts, election.candidacy(clock.monotonicMs()));
   if (step.action !== "HangUp") return step;
-  duties.hangUp();
+  context.link.hangUp();
   return nextStep(context, standby, duties, isAtEnd);
 }
 

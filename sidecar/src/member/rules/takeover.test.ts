@@ -88,6 +88,7 @@ describe("the next step", () => {
     isAtEnd: true,
     tails: "None",
     silence: undefined,
+    mayBeLeading: false,
     yields: false,
     mayHoldLease: false,
   };
@@ -129,6 +130,13 @@ describe("the next step", () => {
       { candidate: { ...fit, unreadMs: 60_000 }, mayHoldLease: true },
       true,
       { action: "Claim", candidacy },
+    ],
+    ["it has a tail, and may still grant", { tails: "Own", mayBeLeading: true }, true, later],
+    [
+      "the primary answers after accept-loss",
+      { tails: "GivenUp", mayBeLeading: true },
+      true,
+      later,
     ],
     ["it has a tail", { tails: "Own" }, true, asCandidate],
     ["it has a tail and no master", { tails: "Own", candidate: unfit }, true, asCandidate],

@@ -1,4 +1,4 @@
-import { MetaMasterError } from "../../base/errors.ts";
+import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Reconciled } from "../../replica/reconcile/reconciled.ts";
 import { stopAfterMs } from "../election/deadlines.ts";
 import type { Candidacy } from "../election/election.ts";
@@ -49,8 +49,8 @@ export interface CandidateFacts {
 
 /**
  * Returns why this standby would not take over if the primary failed now, or undefined if it would
- * (rule 9 in docs/protocol.md). The claim, the answer to a switchover, the offer to be the
- * successor and the status all use this function.
+ * (rule 9 in docs/protocol.md). The claim, the answer to a switchover and the status all use this
+ * function.
  */
 export function whyNotCandidate(facts: CandidateFacts): Error | undefined {
   const lasting = whyNoMaster(facts) ?? facts.diskError ?? facts.electionError;
@@ -65,6 +65,20 @@ export function whyNotCandidate(facts: CandidateFacts): Error | undefined {
   if (facts.unreadMs < limitMs) return facts.loadError;
   const seconds = Math.round(limitMs / 1000);
   return new MetaMasterError("LogUnread", `It has not read the log for more than ${seconds} s.`);
+}
+
+/**
+ * Returns why this standby should not be the successor, or undefined if it should. Unlike
+ * `whyNotCandidate`, it doesn't count an outage that the primary probably shares: that of the API
+ * server, and that of the bucket until `cutOffAgoMs` ago, when the primary last reported one.
+ */
+export function whyNotSuccessor(facts: CandidateFacts, cutOffAgoMs: number): Error | undefined {
+  const { electionError, unreadMs } = facts;
+  return whyNotCandidate({
+    ...facts,
+    electionError: hasCode(electionError, "LeaseUnreachable") ? undefined : electionError,
+    unreadMs: Math.min(unreadMs, cutOffAgoMs),
+  });
 }
 
 /**
@@ -119,7 +133,9 @@ export interface StandbyFacts {
    */
   readonly tails: "None" | "Own" | "GivenUp" | "Others";
   readonly silence: Silence | undefined;
-  /** The old primary goes first after a shared outage. See `HeadStart`. */
+  /** The primary may lead by its successor's grants. See `PrimaryLink.mayBeLeading`. */
+  readonly mayBeLeading: boolean;
+  /** Another member goes first. See `HeadStart` and `TailComparison`. */
   readonly yields: boolean;
   /** This standby has wanted to lead since it joined the election, so it may hold the Lease. */
   readonly mayHoldLease: boolean;
@@ -185,5 +201,6 @@ export function standbyStep(facts: StandbyFacts, candidacy: Candidacy | undefine
   const wait = { action: "Wait", pollsAtOnce: !isAtEnd } as const;
   if (!wantsToLead(facts)) return facts.mayHoldLease ? { action: "LeaveElection" } : wait;
   if (candidacy === undefined) return wait;
-  return tails === "None" ? { action: "Claim", candidacy } : { action: "Release", as: "Candidate" };
+  if (tails === "None") return { action: "Claim", candidacy };
+  return facts.mayBeLeading ? wait : { action: "Release", as: "Candidate" };
 }

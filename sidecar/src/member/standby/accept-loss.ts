@@ -7,6 +7,7 @@ import type { KnownTerms } from "../known-terms.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { RoleBoard } from "../role-board.ts";
+import type { PrimaryLink } from "../successor/primary-link.ts";
 import type { Standby } from "./standby-state.ts";
 
 /** How often `acceptLoss` checks for a result. A check only reads this member's memory. */
@@ -36,6 +37,7 @@ interface Context {
   readonly deps: Pick<MemberDeps, "clock" | "logger" | "election" | "problems">;
   readonly board: RoleBoard;
   readonly terms: KnownTerms;
+  readonly link: Pick<PrimaryLink, "mayBeLeading">;
   readonly memory: {
     readonly standby?: Standby | undefined;
     readonly replication?: Replication | undefined;
@@ -149,7 +151,7 @@ export async function quarantineLostTail(
 }
 
 /** Returns a sentence for the user that says why this member has no loss to accept now. */
-function whyNotWaiting({ board, config, deps, memory: { standby } }: Context): string {
+function whyNotWaiting({ board, config, deps, link, memory: { standby } }: Context): string {
   const { role } = board.state;
   if (role === "Primary") return "This member is the primary.";
   if (role !== "Standby" || standby === undefined) {
@@ -162,6 +164,9 @@ function whyNotWaiting({ board, config, deps, memory: { standby } }: Context): s
   const { last } = standby;
   if (!deps.election.isVacant(deps.clock.monotonicMs())) {
     return `${last?.writer.member ?? "The primary"} is alive, or this member has not yet waited a whole lease for it.`;
+  }
+  if (last !== undefined && tailOwners(last).length > 0 && link.mayBeLeading(last)) {
+    return `${last.writer.member} is alive, and may serve without the bucket.`;
   }
   return last !== undefined && tailOwners(last).includes(config.member)
     ? "This member has a tail, and takes over without a loss."

@@ -18,7 +18,7 @@ afterEach(() => world.close());
 
 test("a row that only the tails have survives the primary", async () => {
   a.write("first");
-  await world.settle(a.member.barrier(never));
+  await world.until(() => world.rows.length === 1);
   world.log.cutOff.add("a");
   a.write("second");
   await world.settle(a.member.barrier(never));

@@ -1,22 +1,22 @@
-import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
 import { assert, rethrowFailedAssertion } from "../../base/assert.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { Candidacy } from "../election/election.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
-import type { Draft } from "../../log/log-types.ts";
-import { PrimaryDialer } from "../successor/primary-dialer.ts";
-import { checkTailId, ownerOf, unloggedPieces, tailOwners } from "../tail/named-tails.ts";
+import type { LinkHost, PrimaryLink } from "../successor/primary-link.ts";
+import { checkTailId, ownerOf, readLastPiece, tailOwners } from "../tail/named-tails.ts";
 import { problem, type SuccessorStatus } from "../successor/successor-status.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
-import type { Silence, StandbyFacts } from "../rules/takeover.ts";
+import { isOwnEpoch, whyNotSuccessor, type Silence, type StandbyFacts } from "../rules/takeover.ts";
 import { disabledSuccessorStatus } from "../term/make-succession.ts";
 import { quarantineLostTail } from "./accept-loss.ts";
 import { appendRelease } from "./append-release.ts";
 import type { LogTracker } from "../log-tracker.ts";
 import { HOT_STANDBY_MS } from "../rules/hot-standby-times.ts";
+import { CutOffWatch } from "./cut-off-watch.ts";
 import type { Standby } from "./standby-state.ts";
+import { TailComparison } from "./tail-comparison.ts";
 
 /** For how many leases a tail counts as damaged after an error of the disk. */
 const UNREADABLE_LEASES = 3;
@@ -24,6 +24,8 @@ const UNREADABLE_LEASES = 3;
  * The number of leases between two checks of the end of the log, while a member waits for tails.
  */
 const END_CHECK_LEASES = 4;
+/** Polls of the log count as late after this fraction of the lease, which is two idle polls. */
+const LATE_OF_LEASE = 1 / 5;
 const DAMAGED_END =
   "the last entry of the log is damaged, so no member knows which two volumes they are. Restore that entry from the bucket's versions, and restart the members.";
 
@@ -31,8 +33,8 @@ interface DutiesDeps {
   readonly config: MemberConfig;
   readonly deps: MemberDeps;
   readonly replication: Replication;
+  readonly link: PrimaryLink;
   readonly stop: AbortSignal;
-  readonly forceStop: AbortSignal;
 }
 
 /**
@@ -44,7 +46,11 @@ export class StandbyDuties {
   readonly #standby: Standby;
   readonly #problems: Problems;
   readonly #tracker: LogTracker;
-  #dialer: PrimaryDialer | undefined;
+  readonly #link: PrimaryLink;
+  readonly #cutOff: CutOffWatch;
+  readonly #comparison: TailComparison;
+  /** The last probe of the primary: where the log ended, and when it was sent. */
+  #probed: { readonly slot: number; readonly atMs: number } | undefined;
   #checkedConnection: string | undefined;
   #checkedClaims = 0;
   #checkAgainMs = -Infinity;
@@ -72,6 +78,13 @@ export class StandbyDuties {
     this.#context = context;
     this.#standby = standby;
     this.#tracker = standby.tracker;
+
+    const { config, deps, replication, link } = context;
+    const answers = replication.standbyAnswers;
+    this.#cutOff = new CutOffWatch({ ...deps, tryPut: () => this.#tryPut() });
+    this.#comparison = new TailComparison({ ...deps, leaseMs: config.leaseMs, answers });
+    this.#link = link;
+    link.host = this.#makeHost();
   }
 
   /**
@@ -79,21 +92,37 @@ export class StandbyDuties {
    * over without another member's tail, the result also says which members it waits for, and why.
    */
   get status(): SuccessorStatus {
-    const { deps } = this.#context;
     const { last } = this.#standby;
     const named = {
       member: last?.successor?.member,
       hasTails: last?.successor?.tails !== undefined,
     };
     const unnamed = named.member === undefined ? disabledSuccessorStatus(this.#context) : undefined;
-    const isVacant = deps.election.isVacant(deps.clock.monotonicMs());
-    if (!isVacant || this.tails !== "Others") {
-      return { ...named, problem: this.#dialer?.problem ?? unnamed?.problem };
+    const isSilent = last === undefined || (this.#probed?.slot === last.slot && !this.mayBeLeading);
+    if (!isSilent || !this.#lacksTails) {
+      return { ...named, problem: this.#link.problem ?? unnamed?.problem };
     }
     if (last === undefined) {
       return { waitsFor: [], problem: problem("WaitingForTails", DAMAGED_END) };
     }
     return { ...named, ...this.#waitingStatus(last) };
+  }
+
+  /** Returns whether the election finds no primary, and only another member has a tail. */
+  get #lacksTails(): boolean {
+    const { clock, election } = this.#context.deps;
+    return this.tails === "Others" && election.isVacant(clock.monotonicMs());
+  }
+
+  /** See `StandbyFacts.mayBeLeading`. */
+  get mayBeLeading(): boolean {
+    const { last } = this.#standby;
+    return last !== undefined && this.#link.mayBeLeading(last);
+  }
+
+  /** Returns whether this member must leave the release to the owner of a longer tail. */
+  get yieldsToLongerTail(): boolean {
+    return this.tails === "Own" && this.#comparison.yields(this.#standby.last);
   }
 
   /** Returns whose tails this member waits for, and why it can't use a tail of its own. */
@@ -129,7 +158,7 @@ export class StandbyDuties {
   get silence(): Silence | undefined {
     const { deps, config } = this.#context;
     const { last, polledMs = -Infinity } = this.#standby;
-    const primary = this.#dialer?.current;
+    const primary = this.#link.current;
     if (primary?.silentSinceMs === undefined) return undefined;
     return {
       hasPolledSince: polledMs >= primary.silentSinceMs,
@@ -148,10 +177,17 @@ export class StandbyDuties {
     if (this.#failedAssertion !== undefined) throw this.#failedAssertion;
 
     const { last } = this.#standby;
+    if (last !== undefined) this.#link.keepOnly(last.epoch);
     if (await this.#checkClaims()) this.#dial(last);
-    else this.disconnect();
-    this.#dialer?.reportZone();
-    if (last !== undefined) await this.#checkTailId(last);
+    else this.#link.disconnect();
+    if (last !== undefined) {
+      await this.#checkTailId(last);
+      await this.#watchCutOff(last);
+    }
+    if (last !== undefined && isAtEnd) {
+      await this.#compareTails(last);
+      await this.#probeIfWaiting(last);
+    }
 
     if (isAtEnd && this.status.waitsFor !== undefined) {
       await this.#reportWaiting(last);
@@ -163,22 +199,11 @@ export class StandbyDuties {
     }
   }
 
-  /** Closes and forgets the connection to the primary, so that a new one is made. */
-  hangUp(): void {
-    this.#dialer?.forget();
-  }
-
-  /** Closes the connection to the primary, and makes no new one until the next `afterPoll`. */
-  disconnect(): void {
-    this.#dialer?.end();
-    this.#dialer = undefined;
-  }
-
   /**
    * Ends the primary's epoch on its behalf: appends the writes that only this member's tail has,
    * and then a release. A `Successor` does so after the pings have stopped. A `Candidate` does so
-   * after the election, and first closes its connection. Writes no release if the log has continued
-   * or was trimmed, or if reading the tail fails.
+   * after the election. Writes no release if the log has continued or was trimmed, if the primary
+   * turns out to be alive, or if reading the tail fails.
    *
    * If the log lists tails and this member has no usable one, the release gives up their writes, so
    * a person must have accepted that loss.
@@ -187,16 +212,15 @@ export class StandbyDuties {
     const { last } = this.#standby;
     assert(last !== undefined, "a release follows an entry that was not read");
     if (as === "Candidate") {
-      this.disconnect();
       await this.#release(last);
       return;
     }
 
-    const { pingedMs = 0, silentSinceMs, closedReason } = this.#dialer?.current ?? {};
+    const { pingedMs = 0, silentSinceMs } = this.#link.current ?? {};
     assert(silentSinceMs !== undefined, "a successor releases the epoch of a primary that pings");
     this.#context.deps.logger.warn(
       { epoch: last.epoch, primary: last.writer.member },
-      `Taking over from ${last.writer.member} as its successor: ${closedReason}`,
+      `Taking over from ${last.writer.member} as its successor: it has sent no ping for ${Math.round(silentSinceMs - pingedMs)} ms`,
     );
     const slot = await this.#release(last);
     if (slot !== undefined) this.#released = { slot, pingedMs, detectMs: silentSinceMs - pingedMs };
@@ -218,24 +242,76 @@ export class StandbyDuties {
   }
 
   /**
-   * Closes the connection to the primary, and cancels the timers. A member that is stopping first
-   * gives up the successor's role, and waits up to `failover.detection` for the primary to drop it.
-   * Never rejects.
+   * Cancels the timers. The connection to the primary stays, but asks for another successor from
+   * now on.
    */
-  async end(): Promise<void> {
-    const { deps, config, stop, forceStop } = this.#context;
-    const primary = this.#dialer?.current;
-    const isNamed = this.#standby.last?.successor !== undefined;
-    if (stop.aborted && primary?.pingedMs !== undefined && isNamed) {
-      primary.leave();
-      const limit = { clock: deps.clock, ms: config.successor.detectionMs, signal: forceStop };
-      // Without an answer, the primary is gone or drops this member anyway.
-      await withDeadline({ ...limit, what: "leaving" }, () => primary.closed).catch(
-        () => undefined,
-      );
-    }
-    this.disconnect();
+  end(): void {
+    this.#link.host = undefined;
     this.#standby.outage.end();
+  }
+
+  /**
+   * Returns whether the process that wrote this entry is known to have exited or stepped down,
+   * because it ran in this very directory.
+   */
+  #hasPrimaryExited({ writer }: EntryHeader): boolean {
+    if (writer.nonce === this.#context.config.nonce) return true;
+    return isOwnEpoch(this.#standby.facts) && this.#tracker.mayBeClone !== true;
+  }
+
+  /** Sends a test PUT request, and rejects if the bucket would not accept a claim. */
+  #tryPut(): Promise<void> {
+    const { replication, config, stop } = this.#context;
+    return replication.standbyAnswers.tryPut(this.#claimSlot, config.nonce, stop);
+  }
+
+  get #claimSlot(): number {
+    return this.#tracker.fileSet.claims.at(-1) ?? 0;
+  }
+
+  /** Closes the connection if this successor must replace a primary that alone lacks the bucket. */
+  async #watchCutOff(last: EntryHeader): Promise<void> {
+    const { deps, config } = this.#context;
+    const { current, cutOffMs } = this.#link;
+    const isReported = deps.clock.monotonicMs() - cutOffMs < config.successor.detectionMs;
+    const isSuccessor = current?.id === last.successor?.connection && this.tails === "Own";
+    const applies = isSuccessor && (isReported || this.#cutOff.isDue) && this.#standby.canTakeOver;
+    await this.#cutOff.update(applies ? last : undefined);
+    if (this.#cutOff.isDue) current?.close("the primary is cut off from the bucket");
+  }
+
+  /** Compares this member's tail with the other one, if it has to wait or may be an older copy. */
+  async #compareTails(last: EntryHeader): Promise<void> {
+    const { deps, config, stop } = this.#context;
+    if (this.tails !== "Own" || this.#hasPrimaryExited(last)) return;
+    const mayBeCopy = !this.#link.hasGranted(last);
+    const isWaiting = this.silence !== undefined && this.#standby.outage.headStartLeftMs > 0;
+    const { current } = this.#link;
+    const isConnected = current !== undefined && current.closedReason === undefined;
+    if (isConnected || (!mayBeCopy && !isWaiting)) return;
+
+    const read = (): Promise<number> =>
+      readLastPiece(deps.tail, config.member, last).catch((error: unknown) => {
+        // The release finds and reports the same error.
+        rethrowFailedAssertion(error);
+        return 0;
+      });
+    const own = { last, claim: this.#claimSlot, readLastPiece: read };
+    await this.#comparison.update(own, mayBeCopy, stop);
+  }
+
+  /**
+   * Probes the primary from time to time if the log is quiet and this member has no tail, because
+   * it must not advise `accept-loss` beside a primary that leads without the bucket.
+   */
+  async #probeIfWaiting(last: EntryHeader): Promise<void> {
+    const { deps, stop } = this.#context;
+    const atMs = deps.clock.monotonicMs();
+    // An answer counts for the detection time, and the next one must come before that ends.
+    const dueMs = (this.#probed?.atMs ?? -Infinity) + (last.successor?.detectionMs ?? 0) / 4;
+    if (!this.#lacksTails || (this.#probed?.slot === last.slot && atMs < dueMs)) return;
+    await this.#link.probe(last, stop);
+    this.#probed = { slot: last.slot, atMs };
   }
 
   /**
@@ -357,35 +433,41 @@ export class StandbyDuties {
    * epoch. If the log lists tails and this member has no intact one, the release records an
    * accepted loss.
    *
-   * Returns the release's slot. Returns undefined if the log has continued or was trimmed, or if
-   * the tail can't be read, which marks it as unusable.
+   * Returns the release's slot. Returns undefined if the log has continued or was trimmed, if the
+   * primary may still lead, or if the tail can't be read, which marks it as unusable.
    */
   async #release(last: EntryHeader): Promise<number | undefined> {
     const { deps, config, stop } = this.#context;
     const { end } = this.#tracker;
-    const isOwner = this.#owns(last);
-    let unlogged: Draft | undefined;
-    try {
-      unlogged = isOwner ? await unloggedPieces(deps.tail, config.member, last) : undefined;
-    } catch (error) {
-      rethrowFailedAssertion(error);
-      // If the log was trimmed, even an intact tail has dropped pieces that this member hasn't
-      // read.
-      if (await this.#checkTrimmed()) return undefined;
-      this.#markTailUnusable(last, error);
-      deps.logger.error({ err: error }, problem("TailDamaged", messageOf(error)).message);
-      return undefined;
-    }
-
     const to = this.#standby.canTakeOver ? config.member : "";
     // The last writes may make a hot standby's master load again, and it then doesn't claim.
     const isHot = config.gate === "RoleAware" && this.#tracker.reconciled !== "Ahead";
     const reservedMs = isHot ? HOT_STANDBY_MS : undefined;
     const { connection, tails } = last.successor ?? {};
+    const isOwner = this.#owns(last);
     const acceptedLoss = isOwner ? undefined : tails && { connection, logged: tails.logged };
+
+    // The seal can't be taken back, so a successor that can't write must remain able to grant.
+    const mayGrantAgain = tails !== undefined && this.#link.current?.mayResume === true;
+    const [isTrimmed] = await Promise.all([
+      this.#checkTrimmed(),
+      mayGrantAgain ? this.#tryPut() : undefined,
+    ]);
+    if (isTrimmed) return undefined;
+
+    const hasPrimaryExited = this.#hasPrimaryExited(last);
+    const release = { last, end, to, reservedMs, acceptedLoss, hasPrimaryExited };
+    const result = await appendRelease(this.#context, release, stop);
+    if (result.outcome !== "TailUnusable") {
+      return result.outcome === "Released" ? result.slot : undefined;
+    }
+
+    // If the log was trimmed, even an intact tail has dropped pieces that this member hasn't read.
     if (await this.#checkTrimmed()) return undefined;
-    const release = { last, end, unlogged, to, reservedMs, acceptedLoss };
-    return await appendRelease(this.#context, release, stop);
+    const { error } = result;
+    this.#markTailUnusable(last, error);
+    deps.logger.error({ err: error }, problem("TailDamaged", messageOf(error)).message);
+    return undefined;
   }
 
   /**
@@ -394,34 +476,40 @@ export class StandbyDuties {
    * that is over.
    */
   #dial(last: EntryHeader | undefined): void {
-    const { deps, config, replication } = this.#context;
+    const { member, nonce, gate } = this.#context.config;
     if (last === undefined) return;
-    if (last.kind === "release" || this.#dialer?.epoch !== last.epoch) this.disconnect();
-    const { peers: network, election } = deps;
-    const to = last.settings?.peer;
-    const isOver = last.kind === "release" || last.by !== undefined;
-    if (network === undefined || to === undefined || config.successor.detectionMs === 0) return;
-    if (isOver || last.writer.member === config.member) return;
+    if (last.kind === "release") return this.#link.disconnect();
+    // Another member has begun to end the epoch, so the primary is fenced.
+    if (last.by !== undefined) return this.#link.current?.seal();
 
-    const { member, nonce } = config;
-    const isHot = config.gate === "RoleAware";
-    const claim = this.#tracker.fileSet.claims[last.epoch - 1];
-    if (claim === undefined) return;
-    this.#dialer ??= new PrimaryDialer(config.successor, {
-      ...deps,
-      network,
-      to,
-      self: { cluster: last.cluster, epoch: last.epoch, member, nonce, isHot },
-      prove: (connection, signal) => replication.standbyAnswers.prove(claim, connection, signal),
-      isReady: () => config.successor.isLeaving !== true && this.#standby.canTakeOver,
+    const { cluster, epoch, settings, writer } = last;
+    if (settings?.peer === undefined || writer.member === member) return;
+    const self = { cluster, epoch, member, nonce, isHot: gate === "RoleAware" };
+    if (epoch === this.#tracker.epoch) this.#link.dial({ to: settings.peer, self });
+  }
+
+  /** Returns what the connection to the primary needs from a standby. */
+  #makeHost(): LinkHost {
+    const { deps, config, replication } = this.#context;
+    const standby = this.#standby;
+    return {
+      prove: (connection, signal) =>
+        replication.standbyAnswers.prove(this.#claimSlot, connection, signal),
+      isReady: () => {
+        const cutOffAgoMs = deps.clock.monotonicMs() - this.#link.cutOffMs;
+        const whyNot = whyNotSuccessor(standby.facts, cutOffAgoMs);
+        return config.successor.isLeaving !== true && whyNot === undefined;
+      },
+      isWithholding: () => this.#cutOff.isDue,
+      isLogLate: () => standby.facts.unreadMs > config.leaseMs * LATE_OF_LEASE,
       downloads: () =>
         this.#tracker.downloads ?? { slot: this.#tracker.end.slot, receivedBytes: 0 },
-      onSilent: () => election.changed.notify(),
-      onPing: (ping) => this.#standby.outage.recordPing(ping),
+      onSilent: () => deps.election.changed.notify(),
+      onPing: (ping) => standby.outage.recordPing(ping),
+      onHangUp: () => standby.outage.recordMissingPings(),
       onAssertionFailed: (error) => {
         this.#failedAssertion ??= error;
       },
-      onHangUp: () => this.#standby.outage.recordMissingPings(),
-    });
+    };
   }
 }

@@ -50,8 +50,6 @@ export class Standby {
   acceptedLossSlot: number | undefined;
   /** Returns this standby's view of the successor. It is only set in the role Standby. */
   successor: (() => SuccessorStatus) | undefined;
-  /** Closes the connection to the primary. It is only set in the role Standby. */
-  disconnect: (() => void) | undefined;
   /** This standby has wanted to lead since it last left the election, so it may hold the Lease. */
   mayHoldLease = false;
   isInElection = false;
@@ -329,6 +327,8 @@ export class Standby {
    * handovers.
    */
   #recordEntry(entry: ReadEntry): void {
+    const { connection = "", tails } = entry.header.successor ?? {};
+    if (tails !== undefined) this.#deps.deps.tail.trim(connection, tails.logged);
     this.#lastHeader = entry.header;
     this.outage.observe(entry.header);
     this.#deps.terms.observe(entry);

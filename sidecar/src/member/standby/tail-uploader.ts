@@ -7,30 +7,27 @@
  * entry. So a member whose disk is full, or that has halted, can still do it.
  *
  * The upload runs in the background, while the member tries to recover. It obeys the same rule as a
- * standby: it confirms no more pieces, and waits until the election would let this member claim.
+ * standby: it waits until the election would let this member claim, and the primary is silent.
  */
 import { assert, failedAssertionIn } from "../../base/assert.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { CANCELLED, pause, Scope, untilAborted } from "../../base/concurrency/scope.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
 import type { EntryHeader, ReadEntry } from "../../log/format/entry.ts";
-import type { Draft } from "../../log/log-types.ts";
 import { untilConformant } from "../conformance.ts";
 import type { Election } from "../election/election.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
-import { tailOwners, unloggedPieces } from "../tail/named-tails.ts";
+import type { PrimaryLink } from "../successor/primary-link.ts";
+import { readLastPiece, tailOwners } from "../tail/named-tails.ts";
 import { appendRelease } from "./append-release.ts";
 import { HeadStart } from "./head-start.ts";
-import type { Standby } from "./standby-state.ts";
 
 interface TailUploaderDeps {
   readonly config: MemberConfig;
   readonly deps: MemberDeps;
-  readonly memory: {
-    replication?: Replication | undefined;
-    readonly standby?: Pick<Standby, "disconnect"> | undefined;
-  };
+  readonly link: PrimaryLink;
+  readonly memory: { replication?: Replication | undefined };
 }
 
 /** Uploads this member's tail while the member can't follow the log. */
@@ -107,15 +104,13 @@ export class TailUploader {
   }
 
   /**
-   * Closes the connection to the primary, and returns the log's last entry if it lists this
-   * member's tail. Returns undefined if the end of the log was not found.
+   * Returns the log's last entry if it lists this member's tail. Returns undefined if the end of
+   * the log was not found.
    */
   async #readEntryWithOwnTail(signal: AbortSignal): Promise<ReadEntry | "NotListed" | undefined> {
     const { config, deps, memory } = this.#context;
     if ((await untilAborted(deps.tail.id(), signal)) === undefined) return "NotListed";
 
-    // From here on, the tail gets no more pieces.
-    memory.standby?.disconnect?.();
     // A member that was halted by an earlier run has not connected yet.
     memory.replication ??= await deps.connect(signal);
     const last = await memory.replication.readLastEntry(signal);
@@ -128,12 +123,12 @@ export class TailUploader {
    * attempt must be repeated.
    */
   async #upload(last: ReadEntry, signal: AbortSignal): Promise<boolean> {
-    const { deps, memory } = this.#context;
+    const { config, deps, memory } = this.#context;
     const { replication } = memory;
     assert(replication !== undefined, "an entry was read without a connection to the bucket");
 
     // A member whose tail is unusable must not keep the Lease from the other tail's owner.
-    await this.#readTail(last.header, signal);
+    await untilAborted(readLastPiece(deps.tail, config.member, last.header), signal);
     await untilConformant(replication.conformance, signal);
     deps.logger.warn(
       { epoch: last.header.epoch, primary: last.header.writer.member },
@@ -152,7 +147,7 @@ export class TailUploader {
     first: ReadEntry,
     signal: AbortSignal,
   ): Promise<boolean> {
-    const { config, deps } = this.#context;
+    const { config, deps, link } = this.#context;
     const { clock } = deps;
     // The member's own election stays with its role, which may still be Standby.
     const election = deps.makeElection();
@@ -180,10 +175,10 @@ export class TailUploader {
         }
 
         if ((await replication.findEnd(last.position, signal)) === "trimmed") return false;
-        const unlogged = await this.#readTail(last.header, signal);
-        const release = { last: last.header, end: last.position, unlogged, to: "" };
-        const slot = await appendRelease({ config, deps, replication }, release, signal);
-        if (slot !== undefined) hasTails = false;
+        const release = { last: last.header, end: last.position, to: "" };
+        const result = await appendRelease({ config, deps, link, replication }, release, signal);
+        if (result.outcome === "TailUnusable") throw result.error;
+        hasTails = result.outcome !== "Released";
       }
       return true;
     } finally {
@@ -204,7 +199,8 @@ export class TailUploader {
     headStart: HeadStart,
     signal: AbortSignal,
   ): Promise<ReadEntry | undefined> {
-    const { clock } = this.#context.deps;
+    const { link, deps } = this.#context;
+    const { clock } = deps;
     for (;;) {
       const since = election.changed.count;
       const sentMs = clock.monotonicMs();
@@ -215,7 +211,7 @@ export class TailUploader {
 
       const nowMs = clock.monotonicMs();
       headStart.recordAnswer(nowMs, hasCode(election.ineligibleReason, "LeaseUnreachable"));
-      if (headStart.leftMs(nowMs, undefined) === 0) {
+      if (headStart.leftMs(nowMs, undefined) === 0 && !link.mayBeLeading(last.header)) {
         election.wantToLead(nowMs);
         if (election.candidacy(nowMs) !== undefined) return undefined;
       }
@@ -225,11 +221,5 @@ export class TailUploader {
       await sleepOrNotified(clock, delayMs, { notify: election.changed, since }, signal);
       signal.throwIfAborted();
     }
-  }
-
-  /** Returns the result of `unloggedPieces`. A disk that hangs doesn't delay an abort. */
-  #readTail(last: EntryHeader, signal: AbortSignal): Promise<Draft | undefined> {
-    const { config, deps } = this.#context;
-    return untilAborted(unloggedPieces(deps.tail, config.member, last), signal);
   }
 }

@@ -17,7 +17,11 @@ function world() {
   const connection = {
     id: named.connection,
     receive: (receiver: PeerReceiver) => void (state.receiver = receiver),
-    send: (bytes: Uint8Array) => void answers.push(decodeMessage(bytes)?.type),
+    send: (bytes: Uint8Array) => {
+      const message = decodeMessage(bytes);
+      const isUnready = message?.type === "Grant" && message.standby?.isReady === false;
+      answers.push(isUnready ? "Grant, but unready" : message?.type);
+    },
     trust: () => undefined,
     close: () => void (state.receiver = undefined),
   };
@@ -29,16 +33,20 @@ function world() {
     tail,
     isReady: () => state.isReady,
   };
-  const primary = new ConnectedPrimary(connection, 500, {
+  const primary = new ConnectedPrimary(connection.id, {
     ...deps,
+    capacityBytes: () => 1000,
     onSilent: () => undefined,
     onPing: () => undefined,
     onHangUp: () => undefined,
     onAssertionFailed: () => undefined,
   });
+  const resume = (): void => primary.use({ ...connection }, named.detectionMs);
+  resume();
   const arrive = (message: PeerMessage): void => state.receiver?.message(encodeMessage(message));
-  const ping = (): void => arrive({ type: "Ping", detectionMs: named.detectionMs });
-  return { clock, answers, state, sync, primary, arrive, ping };
+  const oldPing = { type: "Ping", detectionMs: named.detectionMs } as const;
+  const ping = (): void => arrive({ ...oldPing, primary: { mayBeCutOff: false } });
+  return { clock, oldPing, resume, answers, state, sync, primary, arrive, ping };
 }
 
 test.each(["silent", "reset"])(
@@ -58,14 +66,42 @@ test.each(["silent", "reset"])(
   },
 );
 
-test("a standby that can't take over says so, and never releases", () => {
-  const { clock, answers, state, primary, ping } = world();
+test("a standby that can't take over says so, but keeps granting", () => {
+  const { answers, state, ping } = world();
   ping();
   state.isReady = false;
   ping();
+  expect(answers).toEqual(["Grant", "Grant, but unready"]);
+});
+
+test("it leaves a primary of version 0.4.0 instead, and then never releases", () => {
+  const { clock, answers, state, primary, arrive, oldPing } = world();
+  arrive(oldPing);
+  state.isReady = false;
+  arrive(oldPing);
   clock.advance(60_000);
   expect(answers).toEqual(["Grant", "Leave"]);
-  expect(primary.mayRelease(named)).toBe(false);
+  expect([primary.mayRelease(named), primary.mayResume]).toEqual([false, false]);
+});
+
+test("a ping on a resumed connection takes the right to release away", () => {
+  const { clock, primary, ping, resume } = world();
+  ping();
+  clock.advance(2000);
+  resume();
+  expect(primary.mayRelease(named)).toBe(true);
+  ping();
+  expect([primary.mayRelease(named), primary.silentSinceMs]).toEqual([false, undefined]);
+});
+
+test("after the seal nothing is granted, and the right to release stays", () => {
+  const { clock, answers, primary, ping, resume } = world();
+  ping();
+  clock.advance(2000);
+  primary.seal();
+  resume();
+  ping();
+  expect([answers, primary.mayRelease(named)]).toEqual([["Grant"], true]);
 });
 
 test.each([

@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import type { PeerConnection } from "../../base/peer-network.ts";
-import { encodeMessage, type Hello, type PeerMessage } from "./peer-messages.ts";
+import { encodeMessage, type Hello, type PeerMessage, type Ping } from "./peer-messages.ts";
 import type { Piece } from "../tail/tail.ts";
 
 /** A standby that lags behind another one for longer than this would be slow to take over. */
@@ -9,15 +9,22 @@ const BEHIND_MS_MAX = 10_000;
 /** A piece that was sent, and that the standby has not confirmed yet. */
 interface Unconfirmed {
   readonly number: number;
-  readonly sentMs: number;
+  /** The encoded message, which is sent again if the standby resumes. */
+  readonly message: Uint8Array;
+  sentMs: number;
   readonly resolve: () => void;
 }
 
-/** The primary's end of the connection to a standby. All times are monotonic ms. */
+/**
+ * The primary's end of the connection to a standby. A successor can resume it with another
+ * connection after it has closed. All times are monotonic ms.
+ */
 export class ConnectedStandby {
-  readonly hello: Hello;
+  /** The ID of the first connection, by which the log names a successor. */
+  readonly id: string;
+  hello: Hello;
   readonly connectedMs: number;
-  readonly #connection: PeerConnection;
+  #connection: PeerConnection;
   readonly #clock: Clock;
   /** When the pings without an answer were sent. */
   readonly #pings: number[] = [];
@@ -33,19 +40,45 @@ export class ConnectedStandby {
   #goal = { slot: -1, sinceMs: -Infinity };
   /** This standby has long lacked entries or tables that another standby has. */
   isBehind = false;
+  /** The standby's last answer said that it could take over. */
+  isReady = true;
+  /** How many bytes of pieces its tail can hold, according to its last answer. */
+  capacityBytes = 0;
   /** Why the connection was closed, or undefined while it is open. */
   closedReason: string | undefined;
 
   constructor(hello: Hello, connection: PeerConnection, clock: Clock) {
+    this.id = connection.id;
     this.hello = hello;
     this.connectedMs = clock.monotonicMs();
     this.#connection = connection;
     this.#clock = clock;
   }
 
-  /** Returns the ID of the connection, by which the log names a successor. */
-  get id(): string {
-    return this.#connection.id;
+  /** Returns whether the standby runs a version that doesn't let a primary lead by grants. */
+  get isOld(): boolean {
+    return this.hello.secret === undefined;
+  }
+
+  /** Returns whether this is the connection that is in use now. */
+  uses(connection: PeerConnection): boolean {
+    return this.#connection === connection;
+  }
+
+  /**
+   * Continues on a new connection, in place of the previous one, and sends the unconfirmed pieces
+   * again. Earlier grants stay valid.
+   */
+  resume(hello: Hello, connection: PeerConnection): void {
+    this.#connection.close();
+    this.#connection = connection;
+    this.hello = hello;
+    this.closedReason = undefined;
+    this.#pings.length = 0;
+    for (const piece of this.#pieces) {
+      piece.sentMs = this.#clock.monotonicMs();
+      connection.send(piece.message);
+    }
   }
 
   /** Returns whether the standby has given up its right to take over through this connection. */
@@ -73,10 +106,10 @@ export class ConnectedStandby {
   }
 
   /** Sends a ping and remembers when, unless the connection is closed or the standby has left. */
-  ping(detectionMs: number, isProtected = false): void {
+  ping(ping: Ping): void {
     if (this.closedReason !== undefined || this.hasLeft) return;
     this.#pings.push(this.#clock.monotonicMs());
-    this.#connection.send(encodeMessage({ type: "Ping", detectionMs, isProtected }));
+    this.#connection.send(encodeMessage(ping));
   }
 
   /**
@@ -85,8 +118,10 @@ export class ConnectedStandby {
    */
   sendPiece(piece: Piece, logged: number): Promise<void> {
     return new Promise((resolve) => {
-      this.#pieces.push({ number: piece.number, sentMs: this.#clock.monotonicMs(), resolve });
-      this.#connection.send(encodeMessage({ type: "Piece", piece, logged }));
+      const message = encodeMessage({ type: "Piece", piece, logged });
+      const sentMs = this.#clock.monotonicMs();
+      this.#pieces.push({ number: piece.number, message, sentMs, resolve });
+      this.#connection.send(message);
     });
   }
 
@@ -109,13 +144,21 @@ export class ConnectedStandby {
   }
 
   /**
-   * Records the answer to the oldest unanswered ping, and the download progress that it reports.
+   * Records the answer to the oldest unanswered ping, and what it reports about the standby.
    */
-  #recordGrant({ slot, receivedBytes }: Extract<PeerMessage, { type: "Grant" }>): void {
+  #recordGrant({ slot, receivedBytes, standby }: Extract<PeerMessage, { type: "Grant" }>): void {
     this.grantedMs = Math.max(this.grantedMs, this.#pings.shift() ?? -Infinity);
+    this.isReady = standby?.isReady ?? true;
+    this.capacityBytes = standby?.capacityBytes ?? 0;
     if (slot !== this.downloads.slot || receivedBytes !== this.downloads.receivedBytes) {
       this.downloads = { slot, receivedBytes, changedMs: this.#clock.monotonicMs() };
     }
+  }
+
+  /** Tells the standby that it will not be named through this connection, and closes it. */
+  dismiss(reason: string): void {
+    this.#connection.send(encodeMessage({ type: "Leave" }));
+    this.close(reason);
   }
 
   /** Closes the connection, and keeps the first reason in `closedReason`. */

@@ -4,7 +4,10 @@ import type { Piece } from "../tail/tail.ts";
 
 const name = z.string().min(1).max(253);
 
-const helloSchema = z.object({
+const id = z.string().regex(/^[0-9a-f]{32}$/);
+
+/** Validates a `Hello`, also one that a member has stored. */
+export const helloSchema = z.object({
   /**
    * The cluster's UID. A caller that doesn't know it and the primary's epoch is refused without a
    * request to the bucket.
@@ -18,34 +21,72 @@ const helloSchema = z.object({
   /** The standby has `gate: RoleAware`. Older versions neither send nor read this. */
   isHot: z.boolean().optional(),
   /** The ID of the standby's tail, with `barrier.waitFor: Standby`. */
-  tail: z
-    .string()
-    .regex(/^[0-9a-f]{32}$/)
-    .optional(),
+  tail: id.optional(),
+  /**
+   * A random value with which this standby can later resume the connection. Version 0.4.0 sends
+   * none, and doesn't know that a primary may lead without the bucket (rule 33 in
+   * docs/protocol.md).
+   */
+  secret: id.optional(),
+  /** The ID of an earlier connection, which this one continues. */
+  resumes: id.optional(),
 });
 
 /** The first message on a connection, in which a standby says who and where it is. */
 export type Hello = z.output<typeof helloSchema>;
 
+/** The body of a `Grant`. Version 0.4.0 neither sends nor reads it. */
+const standbySchema = z.object({
+  /** The standby could take over. Otherwise it keeps granting, but wants to be dropped. */
+  isReady: z.boolean(),
+  /** How many bytes of pieces that the log lacks its tail can hold. */
+  capacityBytes: z.number(),
+});
+
+/** The body of a `Ping`. Version 0.4.0 neither sends nor reads it. */
+const primarySchema = z.object({
+  /** The primary's entries are failing or late. */
+  mayBeCutOff: z.boolean(),
+});
+
 /** A message on the connection between a standby and the primary. */
 export type PeerMessage =
-  // From the standby. The first one is `Hello`.
+  // From the standby. The first one is `Hello` or `Probe`.
   | { readonly type: "Hello"; readonly hello: Hello }
+  /** Asks for a single ping, which the primary sends if a grant could let it lead in `epoch`. */
+  | { readonly type: "Probe"; readonly epoch: number }
   /** Answers the oldest ping without an answer. The numbers are those of `Downloads`. */
-  | { readonly type: "Grant"; readonly slot: number; readonly receivedBytes: number }
+  | {
+      readonly type: "Grant";
+      readonly slot: number;
+      readonly receivedBytes: number;
+      readonly standby?: z.output<typeof standbySchema> | undefined;
+    }
   /** The standby's tail has all pieces up to this number. */
   | { readonly type: "Synced"; readonly number: number }
-  /** The standby will never use this connection as a right to release the primary's epoch. */
+  // From either member.
+  /**
+   * The standby will never use this connection as a right to release the primary's epoch, or the
+   * primary will never name it again. It can't be resumed afterwards.
+   */
   | { readonly type: "Leave" }
   // From the primary.
   /**
    * With `isProtected`, the master acknowledges only durable writes. Older primaries never say so,
    * and older standbys ignore it.
    */
-  | { readonly type: "Ping"; readonly detectionMs: number; readonly isProtected?: boolean }
+  | {
+      readonly type: "Ping";
+      readonly detectionMs: number;
+      readonly isProtected?: boolean;
+      readonly primary?: z.output<typeof primarySchema> | undefined;
+    }
   | { readonly type: "Piece"; readonly piece: Piece; readonly logged: number };
 
-const TYPES = ["Hello", "Grant", "Synced", "Leave", "Ping", "Piece"] as const;
+/** The primary's sign of life. */
+export type Ping = Extract<PeerMessage, { type: "Ping" }>;
+
+const TYPES = ["Hello", "Grant", "Synced", "Leave", "Ping", "Piece", "Probe"] as const;
 const NUMBER_BYTES = 6;
 const HEAD_BYTES = 1 + 2 * NUMBER_BYTES;
 
@@ -64,14 +105,16 @@ export function encodeMessage(message: PeerMessage): Uint8Array {
 
 /** Returns the two numbers and the body that encode a message, as far as its type has them. */
 function fieldsOf(message: PeerMessage): readonly [number?, number?, Uint8Array?] {
-  if (message.type === "Hello") {
-    return [FORMAT_VERSIONS.peer, 0, Buffer.from(JSON.stringify(message.hello))];
-  }
+  if (message.type === "Hello") return [FORMAT_VERSIONS.peer, 0, encodeBody(message.hello)];
   if (message.type === "Grant") {
-    return [message.slot + 1, message.receivedBytes % 2 ** (8 * NUMBER_BYTES)];
+    const receivedBytes = message.receivedBytes % 2 ** (8 * NUMBER_BYTES);
+    return [message.slot + 1, receivedBytes, encodeBody(message.standby)];
   }
   if (message.type === "Synced") return [message.number];
-  if (message.type === "Ping") return [message.detectionMs, message.isProtected ? 1 : 0];
+  if (message.type === "Probe") return [message.epoch];
+  if (message.type === "Ping") {
+    return [message.detectionMs, message.isProtected ? 1 : 0, encodeBody(message.primary)];
+  }
   if (message.type === "Piece") return [message.piece.number, message.logged, message.piece.bytes];
   return [];
 }
@@ -98,18 +141,31 @@ export function decodeMessage(message: Uint8Array): PeerMessage | undefined {
   const second = bytes.readUIntLE(1 + NUMBER_BYTES, NUMBER_BYTES);
   const body = bytes.subarray(HEAD_BYTES);
 
-  if (type === "Grant") return { type, slot: number - 1, receivedBytes: second };
-  if (type === "Hello") return number === FORMAT_VERSIONS.peer ? helloIn(body) : undefined;
   if (type === "Synced") return { type, number };
-  if (type === "Ping") return { type, detectionMs: number, isProtected: second === 1 };
   if (type === "Piece") return { type, piece: { number, bytes: body }, logged: second };
-  return type === undefined ? undefined : { type };
+  if (type === "Probe") return { type, epoch: number };
+  if (type === "Grant") {
+    const standby = decodeBody(standbySchema, body);
+    return { type, slot: number - 1, receivedBytes: second, standby };
+  }
+  if (type === "Ping") {
+    const primary = decodeBody(primarySchema, body);
+    return { type, detectionMs: number, isProtected: second === 1, primary };
+  }
+  if (type !== "Hello") return type && { type };
+
+  const hello = number === FORMAT_VERSIONS.peer ? decodeBody(helloSchema, body) : undefined;
+  return hello && { type, hello };
 }
 
-/** Parses the JSON body of a `Hello` message. Returns undefined if it is invalid. */
-function helloIn(body: Buffer): PeerMessage | undefined {
+function encodeBody(body: object | undefined): Uint8Array {
+  return Buffer.from(body === undefined ? "" : JSON.stringify(body));
+}
+
+/** Parses the JSON body of a message. Returns undefined if it is missing or invalid. */
+function decodeBody<T>(schema: z.ZodType<T>, body: Buffer): T | undefined {
   try {
-    return { type: "Hello", hello: helloSchema.parse(JSON.parse(body.toString())) };
+    return schema.parse(JSON.parse(body.toString()));
   } catch {
     return undefined;
   }

@@ -1,76 +1,62 @@
 /**
  * The primary's write path with `barrier.waitFor: Standby` (rules 25 to 28 in docs/protocol.md).
  *
- * A small write doesn't wait for the bucket. It goes to the tails of the primary and the successor
- * as a numbered "piece", and is durable once both have synced it. Consecutive pieces are collected
- * in a batch, which becomes one log entry a moment later. Other writes go directly to the log.
+ * A write doesn't wait for the bucket. It goes to the tails of the primary and the successor as a
+ * numbered "piece", and is durable once both have synced it. Consecutive pieces become one log
+ * entry a moment later, or when the bucket is available again. Until then they are the "backlog".
  */
 import { assert } from "../../base/assert.ts";
 import type { Clock, Timer } from "../../base/clock.ts";
+import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
+import { untilAborted } from "../../base/concurrency/scope.ts";
 import { RecentMaximum } from "../../base/recent-maximum.ts";
 import { wallTimeMsOf, type Successor } from "../../log/format/entry.ts";
-import type {
-  Appended,
-  Draft,
-  LogWriter,
-  PieceWriter,
-  SentPiece,
-  StoredDraft,
-} from "../../log/log-types.ts";
-import {
-  decodePiece,
-  encodePiece,
-  mergePieces,
-  PIECE_DATABASES_MAX,
-  pieceCost,
-  type PieceContent,
-} from "../tail/piece.ts";
-import type { Piece } from "../tail/tail.ts";
+import type { Appended, Draft, LogWriter, PieceWriter } from "../../log/log-types.ts";
+import { encodePiece, FIRST_PIECE, mergePieces, PIECE_COST_MAX, pieceCost } from "../tail/piece.ts";
+import type { Piece, Tail } from "../tail/tail.ts";
+import { BacklogLimit, type BacklogConfig } from "./backlog-limit.ts";
+import { Backlog, type Batch } from "./backlog.ts";
+import type { BacklogStatus } from "./successor-status.ts";
 
 /**
- * A piece is late after this multiple of the longest time that the tails have needed recently. Its
- * batch then goes to the bucket, which may be faster. The limit adapts because each PUT request
- * costs money, so tails that are often slow must not cause one each time.
+ * A piece is late after this multiple of the longest time that the tails have needed recently. It
+ * then goes to the bucket, which may be faster. The limit adapts because each PUT request costs
+ * money, so tails that are often slow must not cause one each time.
  */
 const LATE_FACTOR = 2;
 const LATE_MS_MIN = 20;
 const LATE_MS_MAX = 400;
-/**
- * No new piece is accepted once an earlier one has been outside the log for this long. This bounds
- * what `accept-loss` can lose.
- */
-const OUTSIDE_LOG_MS_MAX = 10_000;
-/** The longest wait of a batch. Its PUT request then has 2 s before new pieces are refused. */
-const BATCH_WAIT_MS_MAX = OUTSIDE_LOG_MS_MAX - 2000;
-
-export interface PieceQueueConfig {
-  /** The largest body of an entry. The pieces that the log lacks must always fit into one entry. */
-  readonly bodyBytesMax: number;
-}
+/** The bucket counts as unavailable once an entry has waited for this long without any progress. */
+const STALLED_MS = 5000;
+/** After this time the successor is told that the bucket may be unavailable, so that it prepares. */
+const DOUBTFUL_MS = 1000;
+/** The longest wait of a piece for its upload. Its share of `maxAgeMs` leaves time for the PUT. */
+const WAIT_MS_MAX = 8000;
+const WAIT_OF_AGE_MAX = 4 / 5;
+/** One entry is in flight while the log writer encodes the next. */
+const BATCHES_MAX = 2;
+/** How often a waiting write looks for room, which also depends on time and on the disks. */
+const ROOM_CHECK_MS = 100;
 
 export interface PieceQueueDeps {
   readonly clock: Clock;
-  /** Hands an entry to the log writer, until the end of the term. */
+  /** Hands an entry that is made of pieces to the log writer, until the end of the term. */
   readonly append: (draft: Draft) => Promise<Appended>;
-  readonly writer: Pick<LogWriter, "bodyBytesTarget">;
+  readonly writer: Pick<LogWriter, "bodyBytesTarget" | "lastError">;
+  readonly tail: Pick<Tail, "read" | "trim">;
+  /** Called if the backlog can't be read from this member's tail, so that the epoch must end. */
+  readonly onUnreadable: (error: unknown) => void;
 }
 
-/**
- * Sends a piece to both tails, and resolves when both have synced it. Otherwise it never settles.
- * `logged` is the number of the last piece that the log has.
- */
-export type SendPiece = (piece: Piece, logged: number) => Promise<void>;
-
-/** Consecutive pieces that become one entry. */
-interface Batch {
-  readonly contents: PieceContent[];
-  /** The databases whose WAL is in these pieces. */
-  readonly databases: Set<string>;
-  readonly entry: PromiseWithResolvers<StoredDraft>;
-  readonly sinceMs: number;
-  readonly timer: Timer;
-  cost: number;
-  isDue: boolean;
+/** The tails of the primary and its successor. */
+export interface BothTails {
+  /**
+   * Sends a piece to both, and resolves when both have synced it. Otherwise it never settles.
+   * `logged` is the number of the last piece that the log has.
+   */
+  readonly send: (piece: Piece, logged: number) => Promise<void>;
+  /** Returns how many bytes of pieces the smaller one can hold. */
+  readonly capacityBytes: () => number;
 }
 
 /**
@@ -79,19 +65,21 @@ interface Batch {
  */
 interface Naming {
   readonly successor: Successor;
-  send: SendPiece | undefined;
-  /** The numbers of the newest piece that was sent, that both tails have, and that the log has. */
-  sent: number;
-  synced: number;
-  logged: number;
+  readonly backlog: Backlog;
+  /** Set once pieces may be sent. */
+  open: { readonly tails: BothTails; readonly limit: BacklogLimit } | undefined;
   /** How long both tails took for a piece. */
   readonly syncMs: RecentMaximum;
-  /**
-   * Resolved and removed once the log says that both tails have synced a piece. Before that, no
-   * piece counts as durable, because a tail that was rolled back to an earlier time would look like
-   * one that never got a piece.
-   */
-  unwitnessed: PromiseWithResolvers<void> | undefined;
+  /** The callers of `offer` whose pieces aren't durable yet, by the number of the piece. */
+  readonly unconfirmed: Map<number, PromiseWithResolvers<number | undefined>>;
+}
+
+/** An entry that waits until the log writer has the pieces up to `through`. */
+interface Waiting {
+  readonly naming: Naming | undefined;
+  readonly through: number;
+  readonly result: PromiseWithResolvers<Appended>;
+  readonly store: () => Promise<Appended>;
 }
 
 /**
@@ -100,241 +88,408 @@ interface Naming {
  * the end of the log.
  */
 export class PieceQueue implements PieceWriter {
-  readonly #config: PieceQueueConfig;
+  readonly #config: BacklogConfig;
   readonly #deps: PieceQueueDeps;
   #naming: Naming | undefined;
-  /** The batches that the log lacks, oldest first. */
-  readonly #outside: Batch[] = [];
-  /** The newest batch, which takes more pieces until it goes to the log writer. */
-  #open: Batch | undefined;
+  readonly #waiting: Waiting[] = [];
   /**
    * The number of entries with data that aren't durable yet and aren't made of pieces. No piece is
    * sent while there are any. A failed entry counts forever.
    */
   #entriesAhead = 0;
-  /** The last entry with data continues in a later entry, so no piece may come in between. */
-  #isGroupOpen = false;
+  /** How many batches the log writer has. */
+  #batches = 0;
+  #isReading = false;
+  /** The pieces that are in no batch yet are due. `#dueTimer` runs until then. */
+  #isDue = false;
+  #dueTimer: Timer | undefined;
+  /** How many appends of any kind the log writer has, and when it last had none or finished one. */
+  #appends = 0;
+  #progressMs = 0;
+  /** How many pieces were offered, flushed and logged in this epoch, for all successors. */
+  readonly #counts = { offered: 0, flushed: 0, batched: 0, logged: 0 };
+  readonly #loggedWaits: (PromiseWithResolvers<void> & { readonly count: number })[] = [];
+  #onLogged: ((draft: Draft, appended: Appended) => void) | undefined;
+  readonly #changed = new Notify();
+  #failure: { readonly error: unknown } | undefined;
 
-  constructor(config: PieceQueueConfig, deps: PieceQueueDeps) {
+  constructor(config: BacklogConfig, deps: PieceQueueDeps) {
     this.#config = config;
     this.#deps = deps;
   }
 
   /**
-   * Puts an entry that is not made of pieces into the order, and returns its draft with the current
-   * successor added. Call it for each such entry, and append the result at once.
+   * Passes an entry that is not made of pieces to `store` once the log writer has all earlier
+   * pieces, with the current time and successor added. Returns the result of `store`.
    *
-   * It first flushes the waiting pieces. An entry with data then blocks new pieces until
-   * `markDurable` is called. A `successor` or `release` entry replaces the successor with the one
-   * in its draft, if any.
+   * An entry with data blocks new pieces until it is durable. A `successor` or `release` entry at
+   * once replaces the successor with the one in its draft, if any.
    */
-  follow(draft: Draft): Draft {
-    this.flush();
-    const { kind, successor } = draft;
-    if (kind === "successor" || kind === "release") {
-      this.#naming = successor && newNaming(successor);
+  async appendInOrder(
+    draft: Draft,
+    store: (draft: Draft) => Promise<Appended>,
+    signal: AbortSignal,
+  ): Promise<Appended> {
+    this.throwIfFailed();
+    const before = this.#naming;
+    if (draft.kind === "successor" || draft.kind === "release") {
+      this.#naming = draft.successor && this.#newNaming(draft.successor);
+      this.#changed.notify();
     }
-    if (hasData(draft)) {
-      this.#entriesAhead++;
-      this.#isGroupOpen = draft.more;
-    }
-    return this.#withSuccessor(draft);
+    if (hasData(draft)) this.#entriesAhead++;
+
+    const timed = { wallTimeMs: wallTimeMsOf(this.#deps.clock), ...draft };
+    const whole = withSuccessor(timed, this.#naming, this.#naming?.backlog.sent ?? 0);
+    const result = Promise.withResolvers<Appended>();
+    // An aborted entry keeps its place, because it may be all that refers to the pieces before it.
+    this.#waiting.push({
+      naming: before,
+      through: before?.backlog.sent ?? 0,
+      result,
+      store: () => this.#watch(store(whole)),
+    });
+    this.#advance();
+
+    const appended = await untilAborted(result.promise, signal);
+    if (hasData(draft)) this.#entriesAhead--;
+    return appended;
   }
 
   /**
-   * Records that an entry that went through `follow` is durable, so that it no longer blocks
-   * pieces.
+   * Enables pieces until the successor changes. Call it once the entry that names the successor is
+   * durable. Does nothing if that entry lists no tails.
+   *
+   * It first sends an empty piece, and calls `recordInLog` once both tails have synced it. That
+   * must append any entry. Otherwise a tail that was rolled back to an earlier time would look like
+   * one that never got a piece.
    */
-  markDurable(draft: Draft): void {
-    if (!hasData(draft)) return;
-    assert(this.#entriesAhead > 0, "an entry is durable that was not put into the order");
-    this.#entriesAhead--;
-  }
+  async begin(tails: BothTails, recordInLog: () => Promise<unknown>): Promise<void> {
+    const naming = this.#naming;
+    if (naming?.successor.tails === undefined) return;
+    await tails.send({ number: 1, bytes: encodePiece(FIRST_PIECE) }, 0);
+    if (naming !== this.#naming) return;
 
-  /**
-   * Enables sending pieces with `send` until the successor changes. Call it once the entry that
-   * names the successor is durable. Does nothing if that entry lists no tails.
-   */
-  begin(send: SendPiece): void {
-    if (this.#naming?.successor.tails !== undefined) this.#naming.send = send;
+    const { backlog } = naming;
+    backlog.skipFirstPiece();
+    await recordInLog();
+    const limit = new BacklogLimit(this.#config, {
+      backlog,
+      capacityBytes: tails.capacityBytes,
+      bodyBytesTarget: () => this.#deps.writer.bodyBytesTarget,
+      isStalled: () => this.#isStalledFor(STALLED_MS),
+    });
+    naming.open = { tails, limit };
   }
 
   /** Whether pieces can be sent, which they can from `begin` until the successor changes. */
   get hasTails(): boolean {
-    return this.#naming?.send !== undefined;
+    return this.#naming?.open !== undefined;
+  }
+
+  /** See `PieceWriter.isBehind`. */
+  get isBehind(): boolean {
+    return this.hasTails && (this.#isStalledFor(STALLED_MS) || this.hasLargeBacklog);
+  }
+
+  /** Whether the backlog is larger than it normally gets while the bucket works. */
+  get hasLargeBacklog(): boolean {
+    const { backlog, open } = this.#naming ?? {};
+    return backlog !== undefined && open !== undefined && backlog.bytes > open.limit.usualBytes;
+  }
+
+  /** Whether there is an early sign that the bucket is unavailable for this primary. */
+  get mayBeCutOff(): boolean {
+    return this.#isStalledFor(DOUBTFUL_MS);
   }
 
   /**
-   * Returns whether the draft qualifies to go to the tails as a piece. `offer` still refuses it
-   * while an earlier entry with data is not durable.
+   * Returns the state of the backlog if the bucket is unavailable or its upload is overdue, and
+   * otherwise undefined.
    */
+  get status(): BacklogStatus | undefined {
+    const { backlog, open } = this.#naming ?? {};
+    if (backlog === undefined || open === undefined) return undefined;
+    if (!this.isBehind && backlog.overdueMs < 2 * STALLED_MS) return undefined;
+
+    const { bytes, ageMs, bytesPerSecond } = backlog;
+    const { maxBytes } = open.limit;
+    const bySize = Math.max(0, maxBytes - bytes) / Math.max(Number.MIN_VALUE, bytesPerSecond);
+    const byAge = bytes === 0 ? Infinity : Math.max(0, this.#config.maxAgeMs - ageMs) / 1000;
+    const seconds = Math.floor(Math.min(bySize, byAge));
+    return {
+      bytes,
+      maxBytes,
+      ageSeconds: Math.round(ageMs) / 1000,
+      isUploading: !this.#isStalledFor(STALLED_MS),
+      roomSeconds: Number.isSafeInteger(seconds) ? seconds : undefined,
+    };
+  }
+
+  /** See `PieceWriter.bodyBytesMax`. A quarter is left for the names of files and databases. */
+  get bodyBytesMax(): number {
+    return Math.floor((this.#pieceBytesMax * 3) / 4);
+  }
+
+  /** Returns whether the draft is of a kind and size that the tails take. */
   accepts(draft: Draft): boolean {
-    return this.#costOf(draft) !== undefined;
+    if (this.#failure !== undefined || !this.hasTails || !hasData(draft)) return false;
+    return pieceCost(draft) <= this.#pieceBytesMax;
+  }
+
+  /** Returns whether the limits of the backlog allow this draft as the next piece. */
+  hasRoom(draft: Draft): boolean {
+    return this.#naming?.open?.limit.hasRoom(pieceCost(draft)) === true;
+  }
+
+  /** Uploads the backlog without delay, and waits until the draft fits or can't be a piece. */
+  async untilRoom(draft: Draft, signal: AbortSignal): Promise<void> {
+    while (this.accepts(draft) && !this.hasRoom(draft)) {
+      const since = this.#changed.count;
+      this.flush();
+      const wake = { notify: this.#changed, since };
+      await sleepOrNotified(this.#deps.clock, ROOM_CHECK_MS, wake, signal);
+      signal.throwIfAborted();
+    }
   }
 
   /**
-   * Sends the draft to both tails as a piece, adds it to the next log entry, and releases its
-   * buffers. Returns promises for the sync and for that entry. With a new successor, the first
-   * promise also waits until the log records that both tails have synced a piece. Returns undefined
-   * and changes nothing if the draft can't be a piece now.
-   *
-   * A batch is flushed at the monotonic time `dueMs` of its first piece, or earlier.
+   * Sends the draft to both tails as a piece, adds it to the backlog, and releases its buffers. See
+   * `PieceWriter.offer` for the result. Changes nothing if that is undefined.
    */
-  offer(draft: Draft, dueMs: number): SentPiece | undefined {
+  offer(draft: Draft, dueMs: number): Promise<number | undefined> | undefined {
     const naming = this.#naming;
-    const cost = this.#costOf(draft);
-    if (naming?.send === undefined || cost === undefined || this.#entriesAhead > 0) {
-      return undefined;
-    }
+    if (naming?.open === undefined || this.#entriesAhead > 0) return undefined;
+    if (!this.accepts(draft) || !this.hasRoom(draft)) return undefined;
 
     const { clock } = this.#deps;
+    const { backlog, open } = naming;
     const bytes = encodePiece({ ...draft, wallTimeMs: wallTimeMsOf(clock) });
-    const piece = { number: naming.sent + 1, bytes };
-    // Decoding validates the piece, so that no tail gets what its owner would later refuse to read.
-    const content = decodePiece(piece.bytes);
+    const piece = { number: backlog.sent + 1, bytes };
+    const nowMs = clock.monotonicMs();
+    const waitMs = Math.min(dueMs - nowMs, WAIT_MS_MAX, WAIT_OF_AGE_MAX * this.#config.maxAgeMs);
+    backlog.add(piece, nowMs + waitMs);
+    open.limit.recordAdded();
+    this.#counts.offered++;
     draft.release?.();
 
-    if ((this.#open?.cost ?? 0) + cost > this.#batchBytesMax) this.flush();
-    naming.sent = piece.number;
-    this.#open ??= this.#newBatch(dueMs);
-    const batch = this.#open;
-    batch.contents.push(content);
-    batch.cost += cost;
-    for (const { database } of draft.sequences) batch.databases.add(database);
-
-    const sentMs = clock.monotonicMs();
-    const late = clock.after(lateMsOf(naming, sentMs), () => this.#markDue(batch));
-    const synced = naming.send(piece, naming.logged).then(() => {
-      late.cancel();
-      naming.synced = Math.max(naming.synced, piece.number);
-      const ms = clock.monotonicMs() - sentMs;
-      naming.syncMs.add(ms, sentMs + ms);
-      if (naming.unwitnessed === undefined) return ms;
-      this.#markDue(batch);
-      return naming.unwitnessed.promise.then(() => ms);
-    });
-    return { synced, entry: batch.entry.promise };
+    this.#dueTimer ??= clock.after(Math.max(0, waitMs), () => this.#markDue());
+    const durable = this.#send(piece, naming, open.tails);
+    this.#advance();
+    return durable;
   }
 
-  /** Starts appending the open batch of pieces to the log, if there is one. Does not wait. */
+  /** Starts appending all pieces so far to the log. Does not wait. */
   flush(): void {
-    const batch = this.#open;
-    const naming = this.#naming;
-    if (batch === undefined || naming === undefined) return;
-    this.#open = undefined;
-    batch.timer.cancel();
-    void this.#put(batch, naming);
+    this.#counts.flushed = this.#counts.offered;
+    this.#advance();
+  }
+
+  /** See `PieceWriter.untilLogged`. */
+  async untilLogged(): Promise<void> {
+    this.throwIfFailed();
+    const count = this.#counts.offered;
+    if (count === this.#counts.logged) return;
+    if (this.#loggedWaits.at(-1)?.count !== count) {
+      this.#loggedWaits.push({ ...Promise.withResolvers(), count });
+    }
+    await this.#loggedWaits.at(-1)?.promise;
+  }
+
+  /** See `PieceWriter.onLogged`. */
+  onLogged(listener: (draft: Draft, appended: Appended) => void): void {
+    this.#onLogged = listener;
+  }
+
+  /** See `PieceWriter.throwIfFailed`. */
+  throwIfFailed(): void {
+    if (this.#failure !== undefined) throw this.#failure.error;
+  }
+
+  /** The cost of the largest piece, which must fit into an empty backlog and into an entry. */
+  get #pieceBytesMax(): number {
+    const roomBytes = this.#naming?.open?.limit.maxBytes ?? 0;
+    return Math.min(PIECE_COST_MAX, this.#config.bodyBytesMax, roomBytes);
   }
 
   /**
-   * The size at which a batch is flushed early. It leaves half of the tails free for the pieces
-   * that arrive during its PUT request. On a slow link it is smaller still, because that request
-   * would otherwise outlast the lease.
+   * The size at which pieces are uploaded before they are due. It leaves half of the usual backlog
+   * for the pieces that arrive during the PUT request. On a slow link it is smaller still, because
+   * all later entries wait for that request.
    */
   get #batchBytesMax(): number {
     return Math.min(this.#config.bodyBytesMax / 2, this.#deps.writer.bodyBytesTarget ?? Infinity);
   }
 
-  /**
-   * Returns the draft's size as a piece, in bytes. Returns undefined if it can't be a piece, or if
-   * too much is outside the log already. The draft then goes only to the bucket, and its barriers
-   * wait for that.
-   */
-  #costOf(draft: Draft): number | undefined {
-    if (this.#naming?.send === undefined || this.#isGroupOpen) return undefined;
-    const cost = pieceCost(draft);
-    if (cost === undefined) return undefined;
-
-    const nowMs = this.#deps.clock.monotonicMs();
-    const outside = this.#outside.reduce((sum, batch) => sum + batch.cost, cost);
-    const databases = new Set([
-      ...this.#outside.flatMap((batch) => [...batch.databases]),
-      ...draft.sequences.map(({ database }) => database),
-    ]);
-    const fits =
-      outside <= this.#config.bodyBytesMax &&
-      databases.size <= PIECE_DATABASES_MAX &&
-      nowMs - (this.#outside[0]?.sinceMs ?? nowMs) < OUTSIDE_LOG_MS_MAX;
-    return fits ? cost : undefined;
+  /** Returns whether an entry keeps failing, or the log writer has finished none for `ms`. */
+  #isStalledFor(ms: number): boolean {
+    const { clock, writer } = this.#deps;
+    if (this.#appends === 0) return false;
+    return writer.lastError !== undefined || clock.monotonicMs() - this.#progressMs >= ms;
   }
 
-  /**
-   * Creates an empty batch, adds it to those that the log lacks, and starts the timer for its
-   * flush.
-   */
-  #newBatch(dueMs: number): Batch {
+  /** Counts an append of the log writer for `#isStalledFor` until it settles, and returns it. */
+  async #watch(append: Promise<Appended>): Promise<Appended> {
     const { clock } = this.#deps;
-    const sinceMs = clock.monotonicMs();
-    const waitMs = Math.min(Math.max(0, dueMs - sinceMs), BATCH_WAIT_MS_MAX);
-    const batch: Batch = {
-      contents: [],
-      databases: new Set(),
-      entry: Promise.withResolvers(),
-      sinceMs,
-      timer: clock.after(waitMs, () => this.#markDue(batch)),
-      cost: 0,
-      isDue: false,
-    };
-    this.#outside.push(batch);
-    return batch;
-  }
-
-  /**
-   * Marks the batch as due, and flushes it if no earlier batch is still being written. Otherwise it
-   * would only wait, so it stays open for more pieces.
-   */
-  #markDue(batch: Batch): void {
-    batch.isDue = true;
-    if (batch === this.#open && batch === this.#outside[0]) this.flush();
-  }
-
-  /**
-   * Appends the batch to the log as one entry, records its pieces as logged, and flushes the next
-   * batch if that is due. Never rejects. A failure rejects `batch.entry` and blocks all further
-   * pieces, because the log writer takes no more entries.
-   */
-  async #put(batch: Batch, naming: Naming): Promise<void> {
-    const { sent, synced } = naming;
+    if (this.#appends++ === 0) this.#progressMs = clock.monotonicMs();
     try {
-      const draft = this.#withSuccessor({ ...mergePieces(batch.contents), isAcknowledged: true });
-      const appended = await this.#deps.append(draft);
-      // A batch that has failed stays in the list.
-      const isNext = batch === this.#outside[0] || this.#entriesAhead === Infinity;
-      assert(isNext, "a batch of pieces reaches the log before an earlier one");
-      batch.entry.resolve({ draft, appended });
-    } catch (error) {
-      this.#entriesAhead = Infinity;
-      batch.entry.reject(error);
-      return;
+      const appended = await append;
+      this.#progressMs = clock.monotonicMs();
+      return appended;
+    } finally {
+      this.#appends--;
     }
+  }
 
-    naming.logged = sent;
-    if (synced > 0) {
-      naming.unwitnessed?.resolve();
-      naming.unwitnessed = undefined;
+  #newNaming(successor: Successor): Naming {
+    const backlog = new Backlog(this.#deps.clock, this.#config.bodyBytesMax);
+    const syncMs = new RecentMaximum();
+    return { successor, backlog, open: undefined, syncMs, unconfirmed: new Map() };
+  }
+
+  /** Sends a piece to both tails, makes it due if they are late, and returns the result of `offer`. */
+  #send(piece: Piece, naming: Naming, tails: BothTails): Promise<number | undefined> {
+    const { clock } = this.#deps;
+    const { backlog, syncMs, unconfirmed } = naming;
+    const durable = Promise.withResolvers<number | undefined>();
+    unconfirmed.set(piece.number, durable);
+
+    const sentMs = clock.monotonicMs();
+    const late = clock.after(lateMsOf(naming, sentMs), () => {
+      if (piece.number > backlog.batched) this.#markDue();
+    });
+    void tails.send(piece, backlog.logged).then(() => {
+      late.cancel();
+      backlog.synced = Math.max(backlog.synced, piece.number);
+      const ms = clock.monotonicMs() - sentMs;
+      syncMs.add(ms, sentMs + ms);
+      unconfirmed.delete(piece.number);
+      return durable.resolve(ms);
+    });
+    return durable.promise;
+  }
+
+  #markDue(): void {
+    this.#isDue = true;
+    this.#advance();
+  }
+
+  /** Hands to the log writer, in order, the pieces that are due and the entries that wait for them. */
+  #advance(): void {
+    while (!this.#isReading && this.#failure === undefined) {
+      const [entry] = this.#waiting;
+      const naming = entry === undefined ? this.#naming : entry.naming;
+      const through = entry?.through ?? naming?.backlog.sent ?? 0;
+      if (naming !== undefined && naming.backlog.batched < through) {
+        if (!this.#isBatchDue(naming.backlog)) return;
+        if (naming.backlog.isNextInMemory) this.#startBatch(naming, through);
+        else void this.#startBatchFromTail(naming, through);
+      } else if (entry === undefined) {
+        return;
+      } else {
+        this.#waiting.shift();
+        entry.result.resolve(entry.store());
+      }
     }
-    this.#outside.shift();
-    if (this.#open?.isDue === true) this.#markDue(this.#open);
   }
 
   /**
-   * Returns the draft with the current successor, if any, and the numbers of the last logged and
-   * synced pieces.
+   * Returns whether the log writer should get the next batch now. Pieces that are merely due wait
+   * for the previous batch, because more pieces can join them in the meantime.
    */
-  #withSuccessor(draft: Draft): Draft {
-    const naming = this.#naming;
-    if (naming === undefined) return draft;
-    const { successor, sent, synced } = naming;
-    const tails = successor.tails && { ...successor.tails, logged: sent, synced };
-    return { ...draft, successor: { ...successor, tails }, lastSyncedPiece: () => naming.synced };
+  #isBatchDue({ unbatchedBytes }: Backlog): boolean {
+    if (this.#batches >= BATCHES_MAX) return false;
+    const isAwaited = this.#waiting.length > 0 || this.#counts.flushed > this.#counts.batched;
+    return (
+      isAwaited || unbatchedBytes > this.#batchBytesMax || (this.#isDue && this.#batches === 0)
+    );
+  }
+
+  /** Reads the next batch from this member's tail, and hands it to the log writer. Never rejects. */
+  async #startBatchFromTail(naming: Naming, through: number): Promise<void> {
+    const { backlog, successor } = naming;
+    this.#isReading = true;
+    try {
+      const { tail } = this.#deps;
+      const { pieces } = await tail.read(
+        successor.connection,
+        backlog.batched,
+        this.#batchBytesMax,
+      );
+      assert(pieces[0]?.number === backlog.batched + 1, "a tail lacks a piece that it has synced");
+      this.#startBatch(naming, through, pieces);
+    } catch (error) {
+      this.#fail(error, naming);
+      this.#deps.onUnreadable(error);
+    }
+    this.#isReading = false;
+    this.#advance();
+  }
+
+  /** Makes the next batch, from `stored` or from memory, and hands it to the log writer. */
+  #startBatch(naming: Naming, through: number, stored?: readonly Piece[]): void {
+    const batch = naming.backlog.takeBatch(through, this.#batchBytesMax, stored);
+    this.#counts.batched += batch.contents.length;
+    if (this.#counts.batched === this.#counts.offered) {
+      this.#dueTimer?.cancel();
+      this.#dueTimer = undefined;
+      this.#isDue = false;
+    }
+    this.#batches++;
+    void this.#upload(batch, naming);
+  }
+
+  /**
+   * Appends a batch to the log as one entry, and answers those who wait for its pieces. Never
+   * rejects. A failure blocks all further pieces and entries.
+   */
+  async #upload(batch: Batch, naming: Naming): Promise<void> {
+    const { backlog, successor, open, unconfirmed } = naming;
+    try {
+      const merged = { ...mergePieces(batch.contents), isAcknowledged: true };
+      const draft = withSuccessor(merged, naming, batch.last);
+      const appended = await this.#watch(this.#deps.append(draft));
+      this.throwIfFailed();
+      const isNext = batch.last === backlog.logged + batch.contents.length;
+      assert(isNext, "a batch of pieces reaches the log before an earlier one");
+      this.#onLogged?.(draft, appended);
+    } catch (error) {
+      return this.#fail(error, naming);
+    }
+
+    backlog.recordLogged(batch);
+    open?.limit.recordLogged(batch.bytes);
+    this.#deps.tail.trim(successor.connection, batch.last);
+    for (const [number, durable] of unconfirmed) {
+      if (number > batch.last) break;
+      unconfirmed.delete(number);
+      durable.resolve(undefined);
+    }
+    this.#counts.logged += batch.contents.length;
+    const later = this.#loggedWaits.findIndex(({ count }) => count > this.#counts.logged);
+    for (const wait of this.#loggedWaits.splice(0, later < 0 ? Infinity : later)) wait.resolve();
+
+    this.#batches--;
+    this.#changed.notify();
+    this.#advance();
+  }
+
+  /** Records that the log will never get the backlog, and rejects all who wait for it. */
+  #fail(error: unknown, naming: Naming): void {
+    this.#failure ??= { error };
+    this.#dueTimer?.cancel();
+    for (const { reject } of naming.unconfirmed.values()) reject(error);
+    for (const { reject } of this.#loggedWaits.splice(0)) reject(error);
+    for (const { result } of this.#waiting.splice(0)) result.reject(error);
+    this.#changed.notify();
   }
 }
 
-/** Returns the initial state for a newly named successor, to which no pieces are sent yet. */
-function newNaming(successor: Successor): Naming {
-  const unwitnessed = Promise.withResolvers<void>();
-  const syncMs = new RecentMaximum();
-  return { successor, send: undefined, sent: 0, synced: 0, logged: 0, syncMs, unwitnessed };
+/** Returns the draft with the successor, if there is one. `logged` is the last piece before its end. */
+function withSuccessor(draft: Draft, naming: Naming | undefined, logged: number): Draft {
+  if (naming === undefined) return draft;
+  const { successor, backlog } = naming;
+  const tails = successor.tails && { ...successor.tails, logged, synced: backlog.synced };
+  return { ...draft, successor: { ...successor, tails }, lastSyncedPiece: () => backlog.synced };
 }
 
 /**

@@ -2,7 +2,7 @@ import { expect, test } from "@jest/globals";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { SystemRandom } from "../../base/system/system-random.ts";
 import { World } from "../testing/member-world.ts";
-import { PrimaryDialer, type PrimaryDialerDeps } from "./primary-dialer.ts";
+import { PrimaryDialer, type DialTarget, type PrimaryDialerDeps } from "./primary-dialer.ts";
 import type { SuccessorConfig } from "./successor-config.ts";
 
 // The operator acts on this report, so it must begin soon and must not outlast the failure.
@@ -21,7 +21,8 @@ test.each([
   const deps = { clock, logger: silent, random: new SystemRandom(), network: { connect } };
   const dialer = new PrimaryDialer(
     { detectionMs: 5000 } as SuccessorConfig,
-    { ...deps, to: {}, self: {}, isReady: () => true } as unknown as PrimaryDialerDeps,
+    { to: {}, self: {} } as DialTarget,
+    { ...deps, isReady: () => true, onForgotten: () => {} } as unknown as PrimaryDialerDeps,
   );
   await world.pass(14_000);
   expect(dialer.problem).toBeUndefined();

@@ -1,11 +1,12 @@
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
-import { Notify } from "../../base/concurrency/notify.ts";
+import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
-import type { PeerEndpoint, PeerNetwork } from "../../base/peer-network.ts";
+import type { PeerConnection, PeerEndpoint, PeerNetwork } from "../../base/peer-network.ts";
 import type { Random } from "../../base/random.ts";
 import { ConnectedPrimary, type ConnectedPrimaryDeps } from "./connected-primary.ts";
+import type { StoredNaming } from "./naming-file.ts";
 import { encodeMessage, type Hello } from "./peer-messages.ts";
 import type { SuccessorConfig } from "./successor-config.ts";
 import { problem, type SuccessorProblem } from "./successor-status.ts";
@@ -24,22 +25,41 @@ const FREE_PAUSE_MS_MAX = 5000;
  * primary that has just died can't be reached either.
  */
 const QUIET_MIN = 3;
+/**
+ * The timeout of an attempt to resume, and the pause after it, as fractions of
+ * `failover.detection`. They are short, because the primary's master may be paused in the
+ * meantime.
+ */
+const RESUME_ATTEMPT = 2 / 5;
+const RESUME_PAUSE = 1 / 25;
+
+/** The primary of one epoch, and how this member introduces itself there. */
+export interface DialTarget {
+  readonly to: PeerEndpoint;
+  readonly self: Pick<Hello, "cluster" | "epoch" | "member" | "nonce" | "isHot">;
+  /** The connection of an earlier process, which is resumed first. */
+  readonly resumed?: StoredNaming;
+}
 
 export interface PrimaryDialerDeps extends ConnectedPrimaryDeps {
   readonly random: Random;
   readonly network: PeerNetwork;
-  readonly to: PeerEndpoint;
-  readonly self: Pick<Hello, "cluster" | "epoch" | "member" | "nonce" | "isHot">;
   /** Stores the ID of the connection in the bucket, which only a member can do. */
   readonly prove: (connection: string, signal: AbortSignal) => Promise<void>;
+  /** Returns whether this member means to take over, and so must not resume its connection. */
+  readonly isWithholding: () => boolean;
+  /** Called when `current` has been given up. */
+  readonly onForgotten: () => void;
 }
 
 /**
- * Keeps a standby connected to the primary of one epoch, so that it can be named as the successor.
+ * Keeps a standby connected to the primary of one epoch, so that it can be named as the successor,
+ * and stays so although a connection breaks.
  */
 export class PrimaryDialer {
   readonly epoch: number;
   readonly #config: SuccessorConfig;
+  readonly #target: DialTarget;
   readonly #deps: PrimaryDialerDeps;
   readonly #scope = new Scope();
   readonly #forgotten = new Notify();
@@ -47,7 +67,8 @@ export class PrimaryDialer {
   /** The last attempt has stored an object in the bucket. */
   #hasPut = false;
   #cause = "";
-  #sentZone: string | undefined;
+  /** The `Hello` that was sent first on the current connection. */
+  #hello: Hello | undefined;
   /**
    * The current connection. It stays here after it has closed, until `forget`, because it may give
    * the right to release the primary's epoch.
@@ -55,11 +76,18 @@ export class PrimaryDialer {
   current: ConnectedPrimary | undefined;
 
   /** Starts connecting in the background. */
-  constructor(config: SuccessorConfig, deps: PrimaryDialerDeps) {
-    this.epoch = deps.self.epoch;
+  constructor(config: SuccessorConfig, target: DialTarget, deps: PrimaryDialerDeps) {
+    this.epoch = target.self.epoch;
     this.#config = config;
+    this.#target = target;
     this.#deps = deps;
     void this.#run(this.#scope.signal);
+  }
+
+  /** Returns what another process would need to resume the current connection, if it can be. */
+  get naming(): StoredNaming | undefined {
+    if (this.current?.mayResume !== true || this.#hello?.tail === undefined) return undefined;
+    return { to: this.#target.to, connection: this.current.id, hello: this.#hello };
   }
 
   /**
@@ -75,19 +103,23 @@ export class PrimaryDialer {
    * background loop then connects again.
    */
   forget(): void {
+    this.current?.leave();
     this.current?.end();
     this.current = undefined;
+    this.#hello = undefined;
+    this.#deps.onForgotten();
     this.#forgotten.notify();
   }
 
   /**
    * Reconnects if this member's zone has changed, so that the primary learns the new zone. It keeps
-   * a connection that has closed, because that may give the right to take over.
+   * a connection that has closed, because that may give the right to take over. Call it only while
+   * the bucket works.
    */
   reportZone(): void {
     const { pingedMs, closedReason } = this.current ?? {};
     const isOpen = pingedMs !== undefined && closedReason === undefined;
-    if (isOpen && this.#sentZone !== this.#config.topology.zone) this.forget();
+    if (isOpen && this.#hello?.zone !== this.#config.topology.zone) this.forget();
   }
 
   /** Closes the connection, and stops reconnecting. */
@@ -105,6 +137,9 @@ export class PrimaryDialer {
     const { detectionMs } = this.#config;
     const backoff = new Backoff({ minMs: detectionMs / 5, maxMs: PAUSE_MAX * detectionMs }, random);
     let failingSinceMs: number | undefined;
+    const { resumed } = this.#target;
+    if (resumed !== undefined) await this.#resumeEarlier(resumed, signal);
+
     while (!signal.aborted) {
       if (!isReady()) {
         await pause(clock, detectionMs / 5, signal);
@@ -117,6 +152,8 @@ export class PrimaryDialer {
         failingSinceMs = undefined;
         this.#isUnreachable = false;
         backoff.reset();
+        // A primary that keeps dismissing this member must not cause a PUT request for each ping.
+        await pause(clock, detectionMs * RESUME_PAUSE, signal);
       } catch (error) {
         if (signal.aborted) return;
         this.#cause = messageOf(error);
@@ -138,35 +175,89 @@ export class PrimaryDialer {
    * the primary never sent a ping.
    */
   async #keepConnection(signal: AbortSignal): Promise<void> {
-    const { clock, network, to, self, prove } = this.#deps;
+    const { clock, network, prove, random } = this.#deps;
+    const { to, self } = this.#target;
     const { detectionMs } = this.#config;
     this.#hasPut = false;
     const tail = await this.#prepareTail();
-    const deadline = { clock, signal, ms: ATTEMPT_MAX * detectionMs };
     const what = `the connection to ${to.address}`;
-    const { connection, primary } = await withDeadline({ ...deadline, what }, async (inner) => {
+    const deadline = { clock, signal, ms: ATTEMPT_MAX * detectionMs, what };
+    const { connection, primary } = await withDeadline(deadline, async (inner) => {
       const made = await network.connect(to, inner);
-      const receiver = new ConnectedPrimary(made, detectionMs, this.#deps);
+      const receiver = new ConnectedPrimary(made.id, this.#deps);
+      receiver.use(made, detectionMs);
       if (inner.aborted) receiver.end();
       else this.current = receiver;
       return { connection: made, primary: receiver };
     });
 
     try {
-      await withDeadline({ ...deadline, what }, (inner) => prove(connection.id, inner));
+      await withDeadline(deadline, (inner) => prove(connection.id, inner));
       this.#hasPut = true;
       const { node, zone } = this.#config.topology;
-      this.#sentZone = zone;
-      connection.send(encodeMessage({ type: "Hello", hello: { ...self, node, zone, tail } }));
+      const secret = Buffer.from(random.bytes(16)).toString("hex");
+      const { cluster, epoch, member, nonce, isHot } = self;
+      const hello = { cluster, epoch, member, nonce, isHot, node, zone, tail, secret };
+      if (this.current === primary) this.#hello = hello;
+      connection.send(encodeMessage({ type: "Hello", hello }));
 
       await primary.closed;
       if (primary.pingedMs === undefined) {
         throw new Error(`${to.address} has not accepted this member: ${primary.closedReason}`);
       }
-      while (this.current === primary) await this.#forgotten.wait(signal);
+      await this.#keepResuming(primary, hello, signal);
     } finally {
       if (this.current === primary) this.forget();
     }
+  }
+
+  /** Resumes the connection of an earlier process, until it is forgotten. Never rejects. */
+  async #resumeEarlier({ connection, hello }: StoredNaming, signal: AbortSignal): Promise<void> {
+    const primary = new ConnectedPrimary(connection, this.#deps);
+    this.current = primary;
+    this.#hello = { ...hello, nonce: this.#target.self.nonce };
+    const { nonce } = this.#hello;
+    const isSameTail = (await this.#prepareTail()) === hello.tail;
+    if (isSameTail) await this.#keepResuming(primary, { ...hello, nonce }, signal);
+    if (this.current === primary) this.forget();
+  }
+
+  /**
+   * Resumes the connection each time that it has closed, which needs no bucket. Resolves when it is
+   * forgotten, or the primary has dismissed this member. Never rejects.
+   */
+  async #keepResuming(primary: ConnectedPrimary, hello: Hello, signal: AbortSignal): Promise<void> {
+    const { clock, isWithholding } = this.#deps;
+    const pauseMs = this.#config.detectionMs * RESUME_PAUSE;
+    while (this.current === primary && !primary.isOver) {
+      if (primary.mayResume && !isWithholding()) await this.#resumeOnce(primary, hello, signal);
+      if (primary.isOver) return;
+      const wake = { notify: this.#forgotten, since: this.#forgotten.count };
+      await sleepOrNotified(clock, pauseMs, wake, signal);
+    }
+  }
+
+  /** Tries once to resume the connection, and waits until it closes again. Never rejects. */
+  async #resumeOnce(primary: ConnectedPrimary, hello: Hello, signal: AbortSignal): Promise<void> {
+    const { clock, network, logger } = this.#deps;
+    const { to } = this.#target;
+    const { detectionMs } = this.#config;
+    const resume = (connection: PeerConnection): void => {
+      primary.use(connection, detectionMs);
+      connection.send(encodeMessage({ type: "Hello", hello: { ...hello, resumes: primary.id } }));
+    };
+
+    try {
+      const what = `the connection to ${to.address}`;
+      const deadline = { clock, signal, ms: RESUME_ATTEMPT * detectionMs, what };
+      await withDeadline(deadline, async (inner) => {
+        const connection = await network.connect(to, inner);
+        return inner.aborted ? connection.close() : resume(connection);
+      });
+    } catch (error) {
+      logger.debug({ err: error }, `Can't connect to the primary again: ${messageOf(error)}`);
+    }
+    await primary.closed;
   }
 
   /**

@@ -1,3 +1,4 @@
+import { timingSafeEqual } from "node:crypto";
 import type { Clock } from "../../base/clock.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { Mutex } from "../../base/concurrency/mutex.ts";
@@ -7,7 +8,13 @@ import { FORMAT_VERSIONS, formatTooNew } from "../../base/format-versions.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { PeerConnection, PeerNetwork } from "../../base/peer-network.ts";
 import { ConnectedStandby } from "./connected-standby.ts";
-import { decodeMessage, versionOfHello, type Hello } from "./peer-messages.ts";
+import {
+  decodeMessage,
+  encodeMessage,
+  versionOfHello,
+  type Hello,
+  type Ping,
+} from "./peer-messages.ts";
 
 const PINGS_PER_DETECTION = 15;
 const CHECK_MS_MAX = 5000;
@@ -31,6 +38,14 @@ export interface StandbyPoolDeps {
   readonly isOfMember: (connection: string, signal: AbortSignal) => Promise<boolean>;
   /** Returns whether the master acknowledges only durable writes, which each ping reports. */
   readonly isProtected: () => boolean;
+  /** Returns whether this primary's entries are failing or late, which each ping reports too. */
+  readonly mayBeCutOff: () => boolean;
+  /** Returns false while the primary is stuck, and must not ping (rule 6 in docs/protocol.md). */
+  readonly mayRenew: () => boolean;
+  /** Returns the standby that the log names or may name. Only that one may resume. */
+  readonly successor: () => ConnectedStandby | undefined;
+  /** Returns whether a grant may let this primary lead without the bucket, now or later. */
+  readonly mayLeadByGrant: () => boolean;
   /** Called after each answer to a ping, each round of pings, and each closed connection. */
   readonly onChange: (standby?: ConnectedStandby) => void;
 }
@@ -48,15 +63,24 @@ export class StandbyPool {
    */
   #readUntilMs = -Infinity;
   #hasReportedVersion = false;
+  /** When a standby of version 0.4.0 was last seen connected. */
+  #oldStandbyMs = -Infinity;
 
   constructor(config: StandbyPoolConfig, deps: StandbyPoolDeps) {
     this.#config = config;
     this.#deps = deps;
   }
 
-  /** Returns the admitted standbys that are still connected and have not left. */
+  /** Returns the admitted standbys that are still connected, and could take over. */
   get standbys(): readonly ConnectedStandby[] {
-    return [...this.#standbys].filter((each) => each.closedReason === undefined && !each.hasLeft);
+    return [...this.#standbys].filter(
+      (each) => each.closedReason === undefined && !each.hasLeft && each.isReady,
+    );
+  }
+
+  /** Returns whether a standby of version 0.4.0 was connected at or after this monotonic time. */
+  hadOldStandbySince(ms: number): boolean {
+    return this.#oldStandbyMs >= ms || this.standbys.some(({ isOld }) => isOld);
   }
 
   /**
@@ -90,7 +114,7 @@ export class StandbyPool {
    * closes all connections and resolves. Never rejects.
    */
   async run(signal: AbortSignal): Promise<void> {
-    const { clock, network, onChange } = this.#deps;
+    const { clock, network, mayRenew, onChange } = this.#deps;
     const { detectionMs } = this.#config;
     const intervalMs = detectionMs / PINGS_PER_DETECTION;
     network.accept((connection) => this.#accept(connection, signal), signal);
@@ -102,14 +126,15 @@ export class StandbyPool {
       lastMs = nowMs;
 
       const newestSlot = Math.max(...this.standbys.map(({ downloads }) => downloads.slot));
-      const isProtected = this.#standbys.size > 0 && this.#deps.isProtected();
+      const ping = this.#standbys.size > 0 && mayRenew() ? this.#ping : undefined;
       for (const standby of this.#standbys) {
+        if (standby.isOld) this.#oldStandbyMs = nowMs;
         standby.compareProgress(newestSlot);
         if (this.#readUntilMs - standby.silentSinceMs > 2 * detectionMs) {
           standby.close("it doesn't answer");
         }
-        if (standby.closedReason === undefined) standby.ping(detectionMs, isProtected);
-        else this.#standbys.delete(standby);
+        if (standby.closedReason !== undefined) this.#standbys.delete(standby);
+        else if (ping !== undefined) standby.ping(ping);
       }
       onChange();
     }
@@ -117,37 +142,83 @@ export class StandbyPool {
     for (const standby of this.#standbys) standby.close("the term has ended");
   }
 
-  /**
-   * Starts handling the messages of a new connection. The first must be a `Hello` for this cluster
-   * and epoch, which queues the check that the caller is a member. Otherwise the connection is
-   * closed.
-   */
+  get #ping(): Ping {
+    const { isProtected, mayBeCutOff } = this.#deps;
+    const { detectionMs } = this.#config;
+    const primary = { mayBeCutOff: mayBeCutOff() };
+    return { type: "Ping", detectionMs, isProtected: isProtected(), primary };
+  }
+
+  /** Starts handling the messages of a new connection. */
   #accept(connection: PeerConnection, signal: AbortSignal): void {
-    const { clock, onChange } = this.#deps;
-    const { cluster, epoch } = this.#config;
+    const { onChange } = this.#deps;
     let standby: ConnectedStandby | undefined;
-    const isExpected = (hello: Hello): boolean =>
-      hello.cluster === cluster && hello.epoch === epoch;
     connection.receive({
       message: (bytes) => {
-        const message = decodeMessage(bytes);
-        if (standby !== undefined) {
-          standby.handleMessage(message);
-          if (message?.type !== "Synced" && this.#standbys.has(standby)) onChange(standby);
-        } else if (message?.type === "Hello" && isExpected(message.hello)) {
-          const caller = new ConnectedStandby(message.hello, connection, clock);
-          standby = caller;
-          void this.#checks.runExclusive(() => this.#admit(caller, connection, signal));
-        } else {
-          this.#reportVersion(versionOfHello(bytes));
-          connection.close();
+        if (standby === undefined) {
+          standby = this.#handleFirstMessage(bytes, connection, signal);
+          return;
         }
+        const message = decodeMessage(bytes);
+        standby.handleMessage(message);
+        if (message?.type !== "Synced" && this.#standbys.has(standby)) onChange(standby);
       },
       closed: (reason) => {
-        standby?.close(reason);
-        if (standby !== undefined && this.#standbys.has(standby)) onChange(standby);
+        if (standby?.uses(connection) !== true) return;
+        standby.close(reason);
+        if (this.#standbys.has(standby)) onChange(standby);
       },
     });
+  }
+
+  /**
+   * Handles the first message of a connection, and returns the standby at its other end. A `Hello`
+   * for this cluster and epoch resumes the successor's connection, or queues the check that the
+   * caller is a member. Any other connection is closed, after the answer to a `Probe`.
+   */
+  #handleFirstMessage(
+    bytes: Uint8Array,
+    connection: PeerConnection,
+    signal: AbortSignal,
+  ): ConnectedStandby | undefined {
+    const { clock, mayRenew, mayLeadByGrant } = this.#deps;
+    const { cluster, epoch } = this.#config;
+    const message = decodeMessage(bytes);
+    const hello = message?.type === "Hello" ? message.hello : undefined;
+    if (hello?.cluster === cluster && hello.epoch === epoch) {
+      if (hello.resumes !== undefined) return this.#resume(hello, connection);
+      const caller = new ConnectedStandby(hello, connection, clock);
+      void this.#checks.runExclusive(() => this.#admit(caller, connection, signal));
+      return caller;
+    }
+
+    const isProbe = message?.type === "Probe" && message.epoch === epoch;
+    if (isProbe && mayRenew() && mayLeadByGrant()) connection.send(encodeMessage(this.#ping));
+    this.#reportVersion(versionOfHello(bytes));
+    connection.close();
+    return undefined;
+  }
+
+  /**
+   * Lets the successor continue on a new connection, which needs no bucket, and returns it. Tells
+   * any other caller that it must connect anew.
+   */
+  #resume(hello: Hello, connection: PeerConnection): ConnectedStandby | undefined {
+    const { successor, mayRenew, logger } = this.#deps;
+    const standby = successor();
+    if (standby === undefined || standby.hasLeft || !mayResume(hello, standby)) {
+      connection.send(encodeMessage({ type: "Leave" }));
+      connection.close();
+      return undefined;
+    }
+
+    connection.trust();
+    standby.resume(hello, connection);
+    this.#standbys.add(standby);
+    if (!mayRenew()) return standby;
+    logger.info({ successor: hello.member }, `The successor ${hello.member} has connected again`);
+    standby.ping(this.#ping);
+    return standby;
   }
 
   /**
@@ -188,11 +259,18 @@ export class StandbyPool {
     if (refusal === undefined) {
       connection.trust();
       this.#standbys.add(standby);
-      return standby.ping(this.#config.detectionMs);
+      if (this.#deps.mayRenew()) standby.ping(this.#ping);
+      return;
     }
 
     standby.close(refusal);
     logger.warn({}, `Refused a connection at peer.address: ${refusal}`);
     await pause(clock, REFUSED_PAUSE_MS, signal);
   }
+}
+
+/** Returns whether a caller's `Hello` proves that it had this standby's connection. */
+function mayResume({ resumes, secret }: Hello, { id, hello }: ConnectedStandby): boolean {
+  if (resumes !== id || secret === undefined || hello.secret === undefined) return false;
+  return timingSafeEqual(Buffer.from(secret), Buffer.from(hello.secret));
 }

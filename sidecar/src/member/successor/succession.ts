@@ -3,11 +3,12 @@ import type { Clock } from "../../base/clock.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Grant } from "../election/deadlines.ts";
+import { heartbeat } from "../election/leadership.ts";
 import type { Successor } from "../../log/format/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
 import type { ConnectedStandby } from "./connected-standby.ts";
 import { compareMerits, type Merits } from "./merits.ts";
-import type { PieceQueue, SendPiece } from "./piece-queue.ts";
+import type { BothTails, PieceQueue } from "./piece-queue.ts";
 import { StandbyPool, type StandbyPoolDeps } from "./standby-pool.ts";
 import { distanceOf, type SuccessorConfig } from "./successor-config.ts";
 import { problem, type SuccessorProblem, type SuccessorStatus } from "./successor-status.ts";
@@ -20,12 +21,18 @@ const ANSWER_OF_DETECTION = 1 / 5;
  */
 const PAUSE_MAX = 20;
 
-export interface SuccessionDeps extends Omit<StandbyPoolDeps, "onChange"> {
+export interface SuccessionDeps extends Omit<
+  StandbyPoolDeps,
+  "onChange" | "mayBeCutOff" | "successor" | "mayLeadByGrant"
+> {
   /** The cluster's UID. */
   readonly cluster: string;
   readonly clock: Clock;
-  readonly writer: Pick<LogWriter, "append" | "epoch">;
-  readonly pieces: Pick<PieceQueue, "begin">;
+  readonly writer: Pick<LogWriter, "append" | "epoch" | "lastSentMs">;
+  readonly pieces: Pick<
+    PieceQueue,
+    "begin" | "hasTails" | "hasLargeBacklog" | "mayBeCutOff" | "status"
+  >;
   readonly tail: Tail;
   /**
    * Returns whether a successor may be named. It is false until the master serves, because a
@@ -50,12 +57,19 @@ interface Named {
   grantedMs: number;
 }
 
+/** Why a successor should be dropped. `isFailure`: its connection has closed, or it answers late. */
+interface DropReason {
+  readonly reason: string;
+  readonly isFailure: boolean;
+}
+
 /**
  * Chooses the successor of one primary. It names the best connected standby in the log, and drops
  * it when it fails or a better one connects (rules 21 to 23 in docs/protocol.md).
  *
  * A successor may take over soon after the pings stop. So while the log may name one, the primary
- * only leads as long as it has a recent "grant", which is the successor's answer to a ping.
+ * only leads as long as it has a recent "grant", which is the successor's answer to a ping. While
+ * the log names tails, that grant is all that it needs, so it keeps leading without the bucket.
  */
 export class Succession {
   readonly #config: SuccessorConfig;
@@ -77,12 +91,19 @@ export class Succession {
       if (standby !== undefined && standby === this.#named?.standby) deps.onGrant();
       // A stopping standby waits for its connection to close, and only a successor must be dropped.
       else if (standby?.hasLeft === true) standby.close("it has left");
+      else if (standby?.isReady === false) standby.dismiss("it can't take over");
       this.#reportGrantAge();
       this.#changed.notify();
     };
     this.#pool = new StandbyPool(
       { cluster: deps.cluster, epoch: deps.writer.epoch, detectionMs: config.detectionMs },
-      { ...deps, onChange },
+      {
+        ...deps,
+        onChange,
+        mayBeCutOff: () => deps.pieces.mayBeCutOff,
+        successor: () => this.#named?.standby,
+        mayLeadByGrant: () => this.#mayLeadByGrant,
+      },
     );
   }
 
@@ -93,7 +114,22 @@ export class Succession {
    */
   get grant(): Grant | undefined {
     const { detectionMs } = this.#config;
-    return this.#named && { sentMs: this.#named.standby.grantedMs, detectionMs };
+    if (this.#named === undefined) return undefined;
+
+    // A standby of version 0.4.0 takes a quiet log for the end of this primary. It disconnects when
+    // it can't read the log, so it counts until an entry shows that the bucket is not the reason.
+    const mayHaveOldStandby = this.#pool.hadOldStandbySince(this.#deps.writer.lastSentMs);
+    const isLease = this.#named.state === "Named" && this.#mayLeadByGrant && !mayHaveOldStandby;
+    return { sentMs: this.#named.standby.grantedMs, detectionMs, isLease };
+  }
+
+  /**
+   * Returns whether the log names tails, or soon may, and the successor may still grant. That ends
+   * when the drop is sent, because any member may claim once it has landed.
+   */
+  get #mayLeadByGrant(): boolean {
+    const { state, successor, standby } = this.#named ?? {};
+    return state !== "Dropping" && successor?.tails !== undefined && standby?.hasLeft === false;
   }
 
   /** Returns the admitted standbys that are still connected and have not left. */
@@ -105,7 +141,7 @@ export class Succession {
   get status(): SuccessorStatus {
     const drops = this.#drops;
     // The log may name the tails while the entry that names or drops them is on its way.
-    if (this.#named?.state !== "Named") {
+    if (this.#named === undefined || !this.#isEstablished(this.#named)) {
       return {
         drops,
         hasTails: this.#named?.successor.tails && true,
@@ -120,10 +156,16 @@ export class Succession {
       drops,
       member: successor.member,
       hasTails,
+      backlog: this.#deps.pieces.status,
       isInOtherZone: this.#distanceTo(standby) === 2,
       grantAgeSeconds: Math.round(ageMs) / 1000,
       problem: hasTails ? undefined : this.#whyNoTails(standby),
     };
+  }
+
+  /** Returns whether the successor is named, and its tail, if it has one, takes pieces. */
+  #isEstablished({ state, successor }: Named): boolean {
+    return state === "Named" && (successor.tails === undefined || this.#deps.pieces.hasTails);
   }
 
   /**
@@ -154,7 +196,7 @@ export class Succession {
         if (best !== undefined) await this.#name(best, signal);
         // A stopping standby waits for its connection to close, so the next successor is named
         // first.
-        dropped?.close("it was dropped");
+        dropped?.dismiss("it was dropped");
         dropped = best;
         if (best === undefined) await this.#changed.wait(signal);
         else await this.#keep(best, signal);
@@ -175,7 +217,7 @@ export class Succession {
    * if both members have one. The primary's shorter deadline applies before that entry is sent.
    */
   async #name(standby: ConnectedStandby, signal: AbortSignal): Promise<void> {
-    const { logger, pieces, onGrant } = this.#deps;
+    const { logger, pieces, writer, onGrant } = this.#deps;
     const { member } = standby.hello;
     const { detectionMs } = this.#config;
     const tails = this.#tailsWith(standby);
@@ -187,8 +229,11 @@ export class Succession {
     onGrant();
     await this.#append(successor, signal);
     named.state = "Named";
+    onGrant();
     this.#reportGrantAge();
-    pieces.begin(this.#sender(standby));
+    pieces
+      .begin(this.#bothTails(standby), () => writer.append(heartbeat, signal))
+      .catch(this.#deps.onError);
 
     const why = tails === undefined ? this.#whyNoTails(standby) : undefined;
     const text = `The successor is ${member}`;
@@ -197,22 +242,18 @@ export class Succession {
   }
 
   /**
-   * Waits until there is a reason to drop the successor, and then appends the entry that drops it.
-   * Once that entry is durable, it lifts the primary's shorter deadline, and closes the connection
-   * unless the standby has left. A standby that has failed or left can't be named again for a
-   * while.
+   * Waits until the successor must be dropped, and then appends the entry that drops it. Once that
+   * entry is durable, it lifts the primary's shorter deadline, and closes the connection unless the
+   * standby has left. A standby that has failed or left can't be named again for a while.
    */
   async #keep(standby: ConnectedStandby, signal: AbortSignal): Promise<void> {
     const { clock, logger, onGrant } = this.#deps;
     const sinceMs = clock.monotonicMs();
-    let why = this.#whyDrop(standby);
-    while (why === undefined) {
-      await this.#changed.wait(signal);
-      why = this.#whyDrop(standby);
-    }
+    const why = await this.#untilDropIsDue(standby, signal);
 
     assert(this.#named?.standby === standby, "a standby is dropped that is not the successor");
     this.#named.state = "Dropping";
+    onGrant();
     const { member, nonce } = standby.hello;
     this.#lastDrop = `${member} was dropped: ${why.reason}`;
     this.#drops++;
@@ -226,11 +267,34 @@ export class Succession {
 
     this.#named = undefined;
     onGrant();
-    // A standby that has left must pause too, because one with a failing disk leaves again and
+    // A standby that wants to go must pause too, because one with a failing disk does so again and
     // again.
-    if (why.isFailure || standby.hasLeft) this.#pause(nonce, clock.monotonicMs() - sinceMs);
+    const isLeaving = standby.hasLeft || !standby.isReady;
+    if (why.isFailure || isLeaving) this.#pause(nonce, clock.monotonicMs() - sinceMs);
     // Each connection is named once.
-    if (!standby.hasLeft) standby.close("it was dropped");
+    if (!isLeaving) standby.dismiss("it was dropped");
+  }
+
+  /**
+   * Waits until there is a reason to drop the successor, and the drop is likely to succeed at once
+   * (rule 23 in docs/protocol.md). Returns that reason.
+   *
+   * A drop can't be taken back, and ends both the pieces and the leading by grants. So a successor
+   * with a tail stays until another entry has just succeeded. If it recovers in the meantime, it is
+   * not dropped at all.
+   */
+  async #untilDropIsDue(standby: ConnectedStandby, signal: AbortSignal): Promise<DropReason> {
+    const { writer, pieces } = this.#deps;
+    let hasJustAppended = false;
+    for (;;) {
+      const why = this.#whyDrop(standby);
+      const isSafe = !this.#mayLeadByGrant || (hasJustAppended && !pieces.hasLargeBacklog);
+      if (why !== undefined && isSafe) return why;
+
+      if (why === undefined) await this.#changed.wait(signal);
+      else await writer.append(heartbeat, signal);
+      hasJustAppended = why !== undefined;
+    }
   }
 
   /**
@@ -254,11 +318,11 @@ export class Succession {
     await this.#deps.writer.append({ kind: "successor", ...draft }, signal);
   }
 
-  /**
-   * Returns why the successor should be dropped, or undefined to keep it. `isFailure` says that its
-   * connection has closed or its answers are late.
-   */
-  #whyDrop(standby: ConnectedStandby): { reason: string; isFailure: boolean } | undefined {
+  /** Returns why the successor should be dropped, or undefined to keep it. */
+  #whyDrop(standby: ConnectedStandby): DropReason | undefined {
+    // A primary that is stuck must not take away the right to replace it.
+    if (!this.#deps.mayRenew()) return undefined;
+
     const answerMs = this.#config.detectionMs * ANSWER_OF_DETECTION;
     if (standby.hasLeft) return { reason: "it has left", isFailure: false };
     if (standby.closedReason !== undefined) {
@@ -267,6 +331,7 @@ export class Succession {
     if (this.#pool.overdueMs(standby) > answerMs) {
       return { reason: `it has not answered for ${Math.round(answerMs)} ms`, isFailure: true };
     }
+    if (!standby.isReady) return { reason: "it can't take over", isFailure: false };
     if (this.#named?.successor.tails !== undefined && this.#tailId === undefined) {
       return { reason: "this member's tail has failed", isFailure: false };
     }
@@ -329,11 +394,11 @@ export class Succession {
 
   /**
    * Returns the tails to list when this standby is named. Returns undefined if either member has no
-   * tail, or both are on one machine.
+   * tail, both are on one machine, or the standby's version can't read this one's pieces.
    */
   #tailsWith(standby: ConnectedStandby): Successor["tails"] {
     const primary = this.#tailId;
-    const successor = standby.hello.tail;
+    const successor = standby.isOld ? undefined : standby.hello.tail;
     if (primary === undefined || successor === undefined || this.#distanceTo(standby) === 0) {
       return undefined;
     }
@@ -341,19 +406,22 @@ export class Succession {
   }
 
   /**
-   * Returns a function that writes a piece to this member's tail and to the standby's, and resolves
-   * when both have synced it. If the local write fails, the function disables the tail and never
-   * settles.
+   * Returns this member's tail and the standby's as one. If a write to the local tail fails, that
+   * tail is disabled, and `send` never settles.
    */
-  #sender(standby: ConnectedStandby): SendPiece {
-    return (piece, logged) =>
-      new Promise((resolve) => {
-        const own = this.#deps.tail.append(standby.id, piece, logged);
-        Promise.all([standby.sendPiece(piece, logged), own]).then(
-          () => resolve(),
-          (error: unknown) => this.#disableTail(error),
-        );
-      });
+  #bothTails(standby: ConnectedStandby): BothTails {
+    const { tail } = this.#deps;
+    return {
+      capacityBytes: () => Math.min(tail.capacityBytes, standby.capacityBytes),
+      send: (piece, logged) =>
+        new Promise((resolve) => {
+          const own = tail.append(standby.id, piece, logged);
+          Promise.all([standby.sendPiece(piece, logged), own]).then(
+            () => resolve(),
+            (error: unknown) => this.#disableTail(error),
+          );
+        }),
+    };
   }
 
   /**
@@ -385,7 +453,7 @@ export class Succession {
   /** Returns why the primary has no successor at the moment. */
   #whyNoSuccessor(): SuccessorProblem {
     if (!this.#deps.mayName()) return problem("MasterStarting");
-    if (this.#named?.state === "Naming") return problem("Changing");
+    if (this.#named !== undefined && this.#named.state !== "Dropping") return problem("Changing");
     const isConnected = this.#pool.standbys.length > 0;
     return problem(isConnected ? "Changing" : "NoStandbyConnected", this.#lastDrop);
   }
@@ -397,6 +465,7 @@ export class Succession {
   #whyNoTails(standby: ConnectedStandby): SuccessorProblem | undefined {
     if (this.#config.waitFor === "Bucket") return undefined;
     if (this.#tailError !== undefined) return problem("TailFailed", messageOf(this.#tailError));
-    return problem(this.#distanceTo(standby) === 0 ? "SameNode" : "SuccessorWithoutTail");
+    if (this.#distanceTo(standby) === 0) return problem("SameNode");
+    return problem("SuccessorWithoutTail", standby.isOld ? "it is not upgraded yet." : undefined);
   }
 }

@@ -1,4 +1,4 @@
-import type { PieceQueueConfig } from "./piece-queue.ts";
+import type { BacklogConfig } from "./backlog-limit.ts";
 
 /** Where a member runs. */
 export interface Topology {
@@ -18,7 +18,7 @@ export interface SuccessorConfig {
   readonly topology: Topology;
   /** This member is about to stop or to lose its volume. It may change while the member runs. */
   readonly isLeaving?: boolean | undefined;
-  readonly pieces: PieceQueueConfig;
+  readonly pieces: BacklogConfig;
 }
 
 /**

@@ -34,12 +34,27 @@ export function problem(reason: SuccessorProblem["reason"], cause?: string): Suc
   return { reason, message: cause === undefined ? text : `${text} Cause: ${cause}` };
 }
 
+/** The acknowledged writes that only the two tails have, while the bucket lags behind them. */
+export interface BacklogStatus {
+  readonly bytes: number;
+  /** The limit: `barrier.maxBacklog`, or less if a disk or the successor's setting allows no more. */
+  readonly maxBytes: number;
+  /** The age of the oldest of these writes. */
+  readonly ageSeconds: number;
+  /** The bucket takes entries, so that the backlog is being uploaded. */
+  readonly isUploading: boolean;
+  /** The time until writes must wait, at their present rate and without uploads. Unset if never. */
+  readonly roomSeconds?: number | undefined;
+}
+
 /** What a member knows of the successor. A standby has it from the last entry that it has read. */
 export interface SuccessorStatus {
   /** The successor's name, or undefined if there is no successor. */
   readonly member?: string | undefined;
   /** The newest acknowledged writes may be only in the tails of primary and successor. */
   readonly hasTails?: boolean | undefined;
+  /** Set while the bucket is unavailable or far behind the tails. Only the primary sets it. */
+  readonly backlog?: BacklogStatus | undefined;
   readonly problem?: SuccessorProblem | undefined;
   /** Because of `problem`, the master's clients wait for the bucket. Only the primary sets it. */
   readonly slowsWrites?: boolean | undefined;
@@ -47,7 +62,7 @@ export interface SuccessorStatus {
   readonly isInOtherZone?: boolean | undefined;
   /**
    * The time since the last answered ping was sent. Only the primary sets it, and its master is
-   * killed when this reaches 2/3 of `failover.detection`.
+   * paused when this reaches 2/3 of `failover.detection`.
    */
   readonly grantAgeSeconds?: number | undefined;
   /** How often a successor was dropped in this epoch. Only the primary sets it. */

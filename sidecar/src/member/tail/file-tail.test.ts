@@ -387,7 +387,7 @@ async function withWal(volume: Volume): Promise<FileTail> {
     const operation = { type: "append", file: "db/000005.log", offset: 10 + number } as const;
     const operations = [{ ...operation, bytes: Buffer.from(`${number}`) }];
     const sequences = [{ database: "db", first: `${number}`, last: `${number}` }];
-    const bytes = encodePiece({ operations, sequences });
+    const bytes = encodePiece({ kind: "wal", more: false, operations, sequences });
     await tail.append("a", { number, bytes }, Math.min(1, number - 1));
   }
   return tail;

@@ -1,8 +1,8 @@
 import { assert } from "../../base/assert.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import type { EntryHeader } from "../../log/format/entry.ts";
+import { ENTRY_BODY_BYTES_MAX, type EntryHeader } from "../../log/format/entry.ts";
 import type { Draft } from "../../log/log-types.ts";
-import { decodePiece, mergePieces } from "./piece.ts";
+import { decodePiece, mergePieces, piecesOfNextEntry } from "./piece.ts";
 import type { Tail } from "./tail.ts";
 
 /**
@@ -34,39 +34,68 @@ export async function checkTailId(tail: Tail, member: string, header: EntryHeade
 }
 
 /**
- * Reads from this member's tail the writes that have not reached the log, and returns them as one
- * entry to append. Returns undefined if the log lacks nothing. `header` must belong to the log's
- * last entry, and `member` must own one of its tails.
+ * Reads from this member's tail the writes that have not reached the log, and yields them as
+ * entries to append, each with a body of about `bodyBytes()` at most. Yields nothing if the log
+ * lacks nothing. `header` must belong to the log's last entry, and `member` must own one of its
+ * tails.
  *
- * Throws `TailDamaged` (corrupt) unless the tail is known to have every acknowledged piece. Call it
- * only when this member confirms no more pieces.
+ * Throws `TailDamaged` (corrupt) unless the tail is known to have every acknowledged piece. Damage
+ * may show only after the first entries. Call it only when this member confirms no more pieces.
  */
-export async function unloggedPieces(
+export async function* unloggedEntries(
   tail: Tail,
   member: string,
   header: EntryHeader,
-): Promise<Draft | undefined> {
+  bodyBytes: () => number = () => ENTRY_BODY_BYTES_MAX,
+): AsyncGenerator<Draft, undefined> {
   const { successor } = header;
-  if (successor?.tails === undefined) return undefined;
+  if (successor?.tails === undefined) return;
 
   const { connection, tails } = successor;
   await checkTailId(tail, member, header);
-  const { last, pieces } = await tail.read(connection, tails.logged, Infinity);
-  if (last < tails.synced) {
-    throw new MetaMasterError(
-      "TailDamaged",
-      `The tail ends at piece ${last}, but it had synced piece ${tails.synced}. The volume may come from a snapshot.`,
+  let { logged } = tails;
+  for (;;) {
+    const { last, pieces } = await tail.read(connection, logged, bodyBytes());
+    checkComplete(last, tails.synced);
+    assert(
+      pieces.every(({ number }, index) => number === logged + 1 + index && number <= last) &&
+        (pieces.length > 0 || last <= logged),
+      `a tail that ends at piece ${last} returns wrong unlogged pieces after ${logged}`,
     );
-  }
+    if (pieces.length === 0) return;
 
-  const missing = Math.max(0, last - tails.logged);
-  assert(
-    pieces.length === missing,
-    `a tail returns ${pieces.length} of ${missing} unlogged pieces`,
+    for (let rest = pieces.map(({ bytes }) => decodePiece(bytes)); rest.length > 0;) {
+      const taken = piecesOfNextEntry(rest, bodyBytes());
+      rest = rest.slice(taken.length);
+      logged += taken.length;
+      const draft = mergePieces(taken);
+      if (draft.kind === "heartbeat") continue;
+      yield { ...draft, successor: { ...successor, tails: { ...tails, logged } } };
+    }
+  }
+}
+
+/**
+ * Returns the number of the last piece in this member's tail, which the entry must list. Throws
+ * `TailDamaged` (corrupt) if the tail is known to lack an acknowledged piece.
+ */
+export async function readLastPiece(
+  tail: Tail,
+  member: string,
+  header: EntryHeader,
+): Promise<number> {
+  const { connection = "", tails } = header.successor ?? {};
+  await checkTailId(tail, member, header);
+  const { last } = await tail.read(connection, tails?.logged ?? 0, ENTRY_BODY_BYTES_MAX);
+  checkComplete(last, tails?.synced ?? 0);
+  return last;
+}
+
+/** Throws `TailDamaged` if a tail that ends at piece `last` is known to have synced a later one. */
+function checkComplete(last: number, synced: number): void {
+  if (last >= synced) return;
+  throw new MetaMasterError(
+    "TailDamaged",
+    `The tail ends at piece ${last}, but it had synced piece ${synced}. The volume may come from a snapshot.`,
   );
-  if (pieces.length === 0) return undefined;
-  return {
-    ...mergePieces(pieces.map(({ bytes }) => decodePiece(bytes))),
-    successor: { ...successor, tails: { ...tails, logged: last } },
-  };
 }

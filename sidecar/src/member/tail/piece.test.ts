@@ -1,6 +1,7 @@
 import { expect, test } from "@jest/globals";
+import { encodeOperations } from "../../log/format/operation-codec.ts";
 import { wal } from "../../log/testing/log-harness.ts";
-import { decodePiece, encodePiece, mergePieces, pieceCost } from "./piece.ts";
+import { decodePiece, encodePiece, mergePieces, pieceCost, piecesOfNextEntry } from "./piece.ts";
 import { PIECE_OVERHEAD_BYTES } from "./tail.ts";
 
 const sequences = [{ database: "a] \t", first: "1", last: "2" }];
@@ -11,20 +12,40 @@ test.each([undefined, 0, 1, 1_800_000_000_123, Number.MAX_SAFE_INTEGER])(
     for (const draft of [wal("x"), { ...wal("] \t"), sequences }]) {
       const bytes = encodePiece({ ...draft, wallTimeMs });
       expect(decodePiece(bytes).wallTimeMs).toBe(wallTimeMs);
-      expect(bytes.length + PIECE_OVERHEAD_BYTES).toBeLessThanOrEqual(pieceCost(draft)!);
+      expect(bytes.length + PIECE_OVERHEAD_BYTES).toBeLessThanOrEqual(pieceCost(draft));
     }
   },
 );
 
-/** Encodes a piece, and reads it like version 0.4.0, which parses the whole text as JSON. */
-function readAsBefore(wallTimeMs?: number): unknown {
-  const bytes = Buffer.from(encodePiece({ ...wal("x"), sequences, wallTimeMs }));
-  const end = 4 + bytes.readUInt32LE();
-  return [JSON.parse(bytes.subarray(4, end).toString()), bytes.subarray(end)];
-}
+test("a piece of version 0.4.0 is plain WAL without a time", () => {
+  const { operations } = wal("x");
+  const text = Buffer.from(`0000${JSON.stringify(sequences)}`);
+  text.writeUInt32LE(text.length - 4);
+  const piece = decodePiece(Buffer.concat([text, ...encodeOperations(operations)]));
+  expect(piece).toMatchObject({ kind: "wal", more: false, wallTimeMs: undefined, sequences });
+  expect(piece.operations).toMatchObject(operations);
+});
 
-test("a time changes nothing for a reader of version 0.4.0", () => {
-  expect(readAsBefore(1_800_000_000_123)).toEqual(readAsBefore());
+const plain = wal("x");
+const open = { ...plain, more: true };
+const at = (wallTimeMs: number) => ({ ...plain, wallTimeMs });
+const ofDatabase = (database: string) => ({
+  ...plain,
+  sequences: [{ database, first: "1", last: "1" }],
+});
+
+test.each([
+  ["all pieces that fit", [plain, open, plain, plain], 4],
+  ["no acknowledged piece before an unfinished group", [plain, open, plain, open, open], 3],
+  ["the start of a group by itself", [open, open], 2],
+  ["one kind", [plain, { ...plain, kind: "checkpoint" as const }], 1],
+  ["the pieces of 10 s", [at(0), at(10_000), at(10_001)], 2],
+  ["no piece from before a jump of the clock", [at(60_000), at(0)], 1],
+  ["128 databases", Array.from({ length: 200 }, (_, n) => ofDatabase(`shard${n}`)), 128],
+  ["its size", [wal("x".repeat(600_000)), wal("x".repeat(600_000))], 1],
+  ["its first piece, however large", [wal("x".repeat(2_000_000))], 1],
+])("an entry takes %s", (_name, pieces, count) => {
+  expect(piecesOfNextEntry(pieces, 1_000_000)).toHaveLength(count);
 });
 
 test("a time that no entry can have is damage", () => {

@@ -1,8 +1,9 @@
 /**
- * The content of a piece: a small `wal` entry that goes to the tails before it reaches the log.
- * This file measures, encodes and merges pieces, and piece-queue.ts sends them.
+ * The content of a piece: a small entry that goes to the tails before it reaches the log. This file
+ * measures, encodes and merges pieces, and successor/piece-queue.ts sends them.
  */
 import { MetaMasterError } from "../../base/errors.ts";
+import { isObject } from "../../base/text/json.ts";
 import {
   MIB,
   joinSequenceRanges,
@@ -11,66 +12,79 @@ import {
 } from "../../log/format/entry.ts";
 import { parseSequences } from "../../log/format/entry-header.ts";
 import { parseJson } from "../../log/format/file-set-json.ts";
-import { objectsIn } from "../../log/format/mutable-file-set.ts";
 import { decodeOperations, encodeOperations } from "../../log/format/operation-codec.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { PIECE_OVERHEAD_BYTES } from "./tail.ts";
 
-/** The largest piece. Pings wait behind a piece, and for more data a PUT request is no slower. */
-const PIECE_COST_MAX = MIB;
+/** The largest piece. Pings wait behind a piece, so a larger write travels as a group of pieces. */
+export const PIECE_COST_MAX = MIB;
+/** The most that a piece's text takes, apart from its sequence ranges. */
+const TEXT_BYTES = 96;
 /**
- * How many databases the pieces outside the log may touch. Even with the longest names, that many
- * sequence ranges fit into the header of one entry.
+ * How many databases one entry may touch. Even with the longest names, that many sequence ranges
+ * fit into its header.
  */
-export const PIECE_DATABASES_MAX = 128;
-const CLOSING_BRACKET = 0x5d;
-const TAB = 0x09;
+const DATABASES_MAX = 128;
+/**
+ * The longest time between the first and the last piece of an entry. An entry has only one time, so
+ * this is how exactly a restore or the change stream can date a write.
+ */
+const SPAN_MS_MAX = 10_000;
 
 /**
- * The file operations of a piece, the RocksDB sequence numbers that they cover, and the time at
- * which the primary made the piece. A piece of version 0.4.0 or earlier has no time.
+ * A piece as the draft of an entry. Its time is that at which the primary made it. A piece of
+ * version 0.4.0 or earlier has no time.
  */
-export type PieceContent = Pick<Draft, "operations" | "sequences" | "wallTimeMs">;
+export type PieceContent = Pick<Draft, "kind" | "operations" | "sequences" | "more" | "wallTimeMs">;
 
 /**
- * Returns an upper bound for the bytes that the draft takes in a tail or an entry. Returns
- * undefined if it can't be a piece: it is empty or too large, depends on other entries or objects,
- * or does more than change the content of files.
+ * The first piece that a new successor gets. It changes nothing, and only gives both tails
+ * something that the log can record (rule 26 in docs/protocol.md).
  */
-export function pieceCost({ kind, more, operations, sequences }: Draft): number | undefined {
-  if (kind !== "wal" || more || operations.length === 0) return undefined;
-  let cost = PIECE_OVERHEAD_BYTES;
+export const FIRST_PIECE: PieceContent = {
+  kind: "heartbeat",
+  operations: [],
+  sequences: [],
+  more: false,
+};
+
+/** Returns an upper bound for the bytes that a piece takes in a tail or in an entry. */
+export function pieceCost({ operations, sequences }: PieceContent): number {
+  let cost = PIECE_OVERHEAD_BYTES + TEXT_BYTES;
   for (const { database } of sequences) cost += PIECE_OVERHEAD_BYTES + 6 * database.length;
   for (const operation of operations) cost += operationCost(operation);
-  return cost <= PIECE_COST_MAX ? cost : undefined;
+  return cost;
 }
 
 /**
- * Returns an upper bound for the encoded bytes of an operation, or Infinity if a piece can't
- * contain it. The overhead in that bound also keeps an entry below its limit of operations, chunks
- * and patches.
+ * Returns an upper bound for the encoded bytes of an operation, or Infinity if it changes no file.
+ * The overhead in that bound also keeps an entry below its limit of operations, chunks and
+ * patches.
  */
 function operationCost(operation: Operation): number {
-  if (operation.type !== "append" && operation.type !== "write" && operation.type !== "patch") {
-    return Infinity;
-  }
+  if (!("file" in operation)) return Infinity;
   const own = PIECE_OVERHEAD_BYTES + 3 * operation.file.length;
-  if (operation.type !== "patch") return own + operation.bytes.length;
-  if (objectsIn(operation).length > 0) return Infinity;
+  if ("bytes" in operation) return own + operation.bytes.length;
+  if (operation.type === "table") return own + 3 * operation.key.length;
+  if (operation.type !== "patch") return own;
   return operation.changes
-    .flatMap(({ patches }) => [0, ...patches.map(({ bytes }) => bytes.length)])
+    .flatMap(({ object, patches }) => [
+      3 * (object?.key.length ?? 0),
+      ...patches.map(({ bytes }) => bytes.length),
+    ])
     .reduce((sum, bytes) => sum + PIECE_OVERHEAD_BYTES + bytes, own);
 }
 
 /**
  * Encodes a piece as the length of a text (u32), that text, and the operations as in an entry. The
- * text has the JSON of the sequence ranges, and then the time.
+ * text is a JSON object with the other fields.
  */
-export function encodePiece({ operations, sequences, wallTimeMs }: PieceContent): Uint8Array {
+export function encodePiece(content: PieceContent): Uint8Array {
+  const { kind, more, wallTimeMs, sequences, operations } = content;
   // The four zeros reserve the space for the length.
-  const ranges = Buffer.from(`0000${JSON.stringify(sequences)}${encodeTime(wallTimeMs)}`);
-  ranges.writeUInt32LE(ranges.length - 4);
-  return Buffer.concat([ranges, ...encodeOperations(operations)]);
+  const text = Buffer.from(`0000${JSON.stringify({ kind, more, wallTimeMs, sequences })}`);
+  text.writeUInt32LE(text.length - 4);
+  return Buffer.concat([text, ...encodeOperations(operations)]);
 }
 
 /**
@@ -80,32 +94,31 @@ export function encodePiece({ operations, sequences, wallTimeMs }: PieceContent)
 export function decodePiece(bytes: Uint8Array): PieceContent {
   if (bytes.length < 4) throw invalid("it is too short");
   const end = 4 + Buffer.from(bytes.buffer, bytes.byteOffset, 4).readUInt32LE();
-  const text = bytes.subarray(4, end);
+  const text = parseJson(bytes.subarray(4, end), "its start", invalid);
+  // In version 1 of the tail's format, the text is only the list of sequence ranges.
+  const fields: Record<string, unknown> = isObject(text)
+    ? text
+    : { kind: "wal", more: false, sequences: text };
+
+  const { kind, more, wallTimeMs, sequences } = fields;
+  if (kind !== "wal" && kind !== "checkpoint" && kind !== "heartbeat") {
+    throw invalid("its kind is unknown");
+  }
+  if (typeof more !== "boolean") throw invalid("it doesn't say whether its group continues");
   return {
-    sequences: parseSequences(parseJson(text, "its start", invalid), invalid),
-    operations: decodeOperations("wal", bytes.subarray(end), invalid),
-    wallTimeMs: decodeTime(text),
+    kind,
+    more,
+    wallTimeMs: parseTime(wallTimeMs),
+    sequences: parseSequences(sequences, invalid),
+    operations: decodeOperations(kind, bytes.subarray(end), invalid),
   };
 }
 
-/**
- * Encodes a piece's time in binary digits, with a space for 0 and a tab for 1.
- *
- * Whitespace after the JSON is the only addition that version 0.4.0 accepts in a piece. With a
- * field instead, a successor of that version would confirm pieces that it can't read when it must
- * take over, and a member that is downgraded couldn't read its own tail.
- */
-function encodeTime(wallTimeMs: number | undefined): string {
-  return wallTimeMs?.toString(2).replaceAll("0", " ").replaceAll("1", "\t") ?? "";
-}
-
-/** Decodes the time that follows the JSON in `text`. Returns undefined if there is none. */
-function decodeTime(text: Uint8Array): number | undefined {
-  const digits = text.subarray(text.lastIndexOf(CLOSING_BRACKET) + 1);
-  if (digits.length === 0) return undefined;
-  const wallTimeMs = digits.reduce((sum, digit) => 2 * sum + Number(digit === TAB), 0);
-  if (!Number.isSafeInteger(wallTimeMs)) throw invalid("its time is out of range");
-  return wallTimeMs;
+/** Validates and returns a piece's time, which may be missing. */
+function parseTime(value: unknown): number | undefined {
+  if (value === undefined) return undefined;
+  if (typeof value === "number" && Number.isSafeInteger(value) && value >= 0) return value;
+  throw invalid("its time is out of range");
 }
 
 /** Builds the `TailDamaged` error for a piece that can't be decoded. */
@@ -113,11 +126,38 @@ function invalid(reason: string): MetaMasterError {
   return new MetaMasterError("TailDamaged", `A piece is not valid: ${reason}.`);
 }
 
+/**
+ * Returns the longest start of these consecutive pieces that can be one entry with a body of about
+ * `bodyBytes`. It always has the first piece.
+ */
+export function piecesOfNextEntry(
+  pieces: Iterable<PieceContent>,
+  bodyBytes: number,
+): PieceContent[] {
+  const taken: PieceContent[] = [];
+  const databases = new Set<string>();
+  let cost = 0;
+  for (const piece of pieces) {
+    cost += pieceCost(piece);
+    for (const { database } of piece.sequences) databases.add(database);
+    const first = taken[0] ?? piece;
+    const spanMs = Math.abs((piece.wallTimeMs ?? 0) - (first.wallTimeMs ?? 0));
+    const fits = cost <= bodyBytes && databases.size <= DATABASES_MAX && spanMs <= SPAN_MS_MAX;
+    if (taken.length > 0 && (!fits || piece.kind !== first.kind)) break;
+    taken.push(piece);
+  }
+
+  // An entry that ends inside a group takes effect only with that group, which may never end. So it
+  // must not have earlier pieces, which may have been acknowledged.
+  const complete = taken.findLastIndex(({ more }) => !more) + 1;
+  return complete === 0 ? taken : taken.slice(0, complete);
+}
+
 type Append = Extract<Operation, { type: "append" }>;
 
 /**
- * Returns one `wal` entry with the effect of consecutive pieces, and the time of the last one.
- * Consecutive appends to a file become one append.
+ * Returns one entry with the effect of the pieces from `piecesOfNextEntry`, and the time of the
+ * last. Consecutive appends to a file become one append.
  */
 export function mergePieces(pieces: readonly PieceContent[]): Draft {
   const runs: [Operation, ...Append[]][] = [];
@@ -135,8 +175,8 @@ export function mergePieces(pieces: readonly PieceContent[]): Draft {
     return { ...first, bytes: Buffer.concat([first, ...rest].map(({ bytes }) => bytes)) };
   });
   const sequences = mergeRanges(pieces.flatMap((piece) => piece.sequences));
-  const wallTimeMs = pieces.at(-1)?.wallTimeMs;
-  return { kind: "wal", operations, sequences, more: false, wallTimeMs };
+  const { kind, more, wallTimeMs } = pieces.at(-1) ?? FIRST_PIECE;
+  return { kind, operations, sequences, more, wallTimeMs };
 }
 
 /**

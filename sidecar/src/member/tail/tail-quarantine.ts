@@ -20,7 +20,7 @@ export type ClaimAfter = (
 ) => Promise<Pick<EntryHeader, "slot" | "wallTimeMs" | "acceptedLoss"> | undefined>;
 
 /** The writes in a tail that `accept-loss` gave up. */
-export interface LostPieces extends PieceContent {
+export interface LostPieces extends Pick<PieceContent, "operations" | "sequences"> {
   readonly epoch: number;
   readonly claim: { readonly slot: number; readonly wallTimeMs: number };
   /** The number of lost pieces. With `damage`, there may be more. */

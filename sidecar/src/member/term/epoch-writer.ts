@@ -99,10 +99,17 @@ export class EpochWriter implements LogWriter {
 
     // Only the release may follow an undo, because the shipper's files no longer match the log.
     this.#hasUndone = draft.operations.at(-1)?.type === "undo";
-    return await this.#store(this.pieces?.follow(draft) ?? draft, signal, (appended) => {
-      this.pieces?.markDurable(draft);
-      this.#onDurable(draft, appended);
-    });
+    return await this.#storeInOrder(draft, signal, (appended) => this.#onDurable(draft, appended));
+  }
+
+  /** Like `#store`, but after all pieces so far. */
+  #storeInOrder(
+    draft: Draft,
+    signal: AbortSignal,
+    onStored?: (appended: Appended) => void,
+  ): Promise<Appended> {
+    const store = (whole: Draft): Promise<Appended> => this.#store(whole, signal, onStored);
+    return this.pieces?.appendInOrder(draft, store, signal) ?? store(draft);
   }
 
   /** Appends an entry to the log, and calls `onStored`. Reports any error before it rejects. */
@@ -149,7 +156,7 @@ export class EpochWriter implements LogWriter {
     const draft = handoverDraft("release", to, reservedMs);
     const failures = failed.map((each) => ({ type: "failure" as const, ...each }));
     const whole = { ...draft, operations: [...draft.operations, ...failures] };
-    return await this.#store(this.pieces?.follow(whole) ?? whole, signal);
+    return await this.#storeInOrder(whole, signal);
   }
 }
 

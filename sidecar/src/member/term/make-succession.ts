@@ -23,7 +23,7 @@ interface TermOfSuccession {
 export function makeSuccession(
   { config, deps, replication }: Context & { readonly replication: Replication },
   term: TermOfSuccession,
-  mayName: SuccessionDeps["mayName"],
+  { mayName, mayRenew }: Pick<SuccessionDeps, "mayName" | "mayRenew">,
 ): Succession | undefined {
   const { peers: network, election } = deps;
   const { writer, claim } = term;
@@ -38,6 +38,7 @@ export function makeSuccession(
     writer,
     pieces,
     mayName,
+    mayRenew,
     isOfMember: (connection, signal) =>
       replication.standbyAnswers.takeProof(claim.slot, connection, signal),
     isProtected: () => deps.hooks?.protectsWrites?.() === true,

@@ -153,12 +153,20 @@ export class Term implements Primary, Holds {
     this.writer = new EpochWriter(writer, (draft, appended) => this.#onDurable(draft, appended), {
       onError: (error) => this.endIfAssertionFailed(error),
       makePieces: (append) =>
-        new PieceQueue(config.successor.pieces, { clock: deps.clock, append, writer }),
+        new PieceQueue(config.successor.pieces, {
+          ...deps,
+          append,
+          writer,
+          onUnreadable: (error) => this.lose("it can't read the backlog from its tail", error),
+        }),
       signal: this.signal,
     });
 
     const isServing = (): boolean => board.state.role === "Primary" && deps.master.running;
-    this.succession = makeSuccession(context, this, isServing);
+    this.succession = makeSuccession(context, this, {
+      mayName: isServing,
+      mayRenew: () => this.#nowMs() < this.#renewUntilMs,
+    });
     const { succession } = this;
     const standbys = succession && ((): Succession["standbys"] => succession.standbys);
     this.downloads = new StandbyDownloads(config.stop.shipTimeoutMs / 2, { ...deps, standbys });

@@ -25,7 +25,11 @@ export function defaultMemberConfig(
       detectionMs: Math.round((msOf(failover.detection) * leaseMs) / DEFAULT_LEASE_MS),
       waitFor: barrier.waitFor,
       topology: { node: identity.member },
-      pieces: { bodyBytesMax: ENTRY_BODY_BYTES_MAX },
+      pieces: {
+        bodyBytesMax: ENTRY_BODY_BYTES_MAX,
+        maxBytes: Number.parseInt(barrier.maxBacklog satisfies `${number}GiB`) * 2 ** 30,
+        maxAgeMs: Infinity,
+      },
     },
     health: {
       intervalMs: msOf(health.interval),

@@ -12,6 +12,7 @@ import { Disk } from "../../../sim/environment/disk.ts";
 import { SimulatedFileSystem } from "../../../sim/environment/sim-file-system.ts";
 import { noPeerFaults, PeerFabric, PeerHost } from "../../../sim/environment/sim-peer-network.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
+import { NamingFile } from "../successor/naming-file.ts";
 import { FileTail } from "../tail/file-tail.ts";
 import type { MemberEnd } from "../member-end.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
@@ -131,7 +132,10 @@ export class Machine {
     const usual = defaultMemberConfig({ ...this.self }, this.#world.leaseMs);
     const full: MemberConfig = {
       ...usual,
-      successor: { ...usual.successor, pieces: { bodyBytesMax: TAIL_BYTES } },
+      successor: {
+        ...usual.successor,
+        pieces: { ...usual.successor.pieces, bodyBytesMax: TAIL_BYTES },
+      },
       ...config,
       get restoreInPlace() {
         return config.restoreInPlace ?? usual.restoreInPlace;
@@ -146,7 +150,9 @@ export class Machine {
       election: "Log" as const,
       ...(hasPeers && { peer: peers.endpoint }),
     };
-    const tail = this.#openTail(logger);
+    const ofDisk = random.stream(`${this.self.nonce}/tail`);
+    const fs = new SimulatedFileSystem(this.#tailDisk, this.process, ofDisk, INSTANT_DISK);
+    const tail = new FileTail(FOLDERS, TAIL_BYTES, { fs, random: ofDisk, logger });
     const makeElection = (): LogElection =>
       new LogElection(
         { member: this.name, leaseMs: this.#world.leaseMs },
@@ -169,6 +175,7 @@ export class Machine {
       claim: memoryClaim(log, this.self, this.clock, settings),
       recoveryWriter: memoryRecoveryWriter(log, this.self, this.clock),
       tail,
+      naming: new NamingFile(fs, FOLDERS.root, "boot"),
       quarantineTail: (claimAfter) => tail.quarantine(claimAfter),
       peers,
       onAnswer: () => undefined,
@@ -201,12 +208,6 @@ export class Machine {
     this.member = new Member(full, deps);
     void this.#run(this.member);
     return this;
-  }
-
-  #openTail(logger: Logger): FileTail {
-    const random = this.#world.random.stream(`${this.self.nonce}/tail`);
-    const fs = new SimulatedFileSystem(this.#tailDisk, this.process, random, INSTANT_DISK);
-    return new FileTail(FOLDERS, TAIL_BYTES, { fs, random, logger });
   }
 
   async #run(member: Member): Promise<void> {

@@ -28,6 +28,8 @@ export class MemoryLog {
   readonly entries: ReadEntry[] = [];
   readonly answers: { readonly slot: number; readonly name: string; readonly code?: string }[] = [];
   /** The connections for which a standby has stored a proof. */
+  /** The longest reported tail of each connection. */
+  readonly tails = new Map<string, number>();
   readonly proofs = new Set<string>();
   readonly clock: Clock;
   latencyMs = 5;
@@ -113,6 +115,14 @@ export function memoryRollCall(log: MemoryLog, member: string, clock: Clock): St
     prove: async (_slot, connection, signal) => {
       await log.travel(member, clock, signal);
       log.proofs.add(connection);
+    },
+    reportTail: async (_slot, connection, piece, signal) => {
+      await log.travel(member, clock, signal);
+      log.tails.set(connection, Math.max(piece, log.tails.get(connection) ?? 0));
+    },
+    longestTail: async (_slot, connection, signal) => {
+      await log.travel(member, clock, signal);
+      return log.tails.get(connection) ?? 0;
     },
     tryPut: (_slot, _nonce, signal) => log.travel(member, clock, signal),
     takeProof: async (_slot, connection, signal) => {

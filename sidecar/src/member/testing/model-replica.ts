@@ -6,7 +6,7 @@ import type { Problems } from "../../base/problems.ts";
 import type { ShipperInput } from "../member-deps.ts";
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
 import { EMPTY_FILE_SET, type FileSet } from "../../log/format/file-set.ts";
-import type { Appended, Draft, LogReader, LogWriter, SentPiece } from "../../log/log-types.ts";
+import type { Appended, Draft, LogReader, LogWriter } from "../../log/log-types.ts";
 import type {
   InfoLogResult,
   NewestFiles,
@@ -170,7 +170,6 @@ export class ModelShipper implements Shipper {
   readonly #clock: Clock;
   #shipped: number;
   #ended: unknown;
-  #lastPiece: SentPiece | undefined;
   /** Of the term. */
   readonly problems: Problems;
   uploadedBytes = 0;
@@ -265,7 +264,7 @@ export class ModelShipper implements Shipper {
     this.#ended = new MetaMasterError("ShippingEnded", "finished");
     await this.#ship(signal);
     this.writer.pieces?.flush();
-    if (this.#lastPiece !== undefined) await untilAborted(this.#lastPiece.entry, signal);
+    if (this.writer.pieces) await untilAborted(this.writer.pieces.untilLogged(), signal);
     return this.writer.position;
   }
 
@@ -300,12 +299,12 @@ export class ModelShipper implements Shipper {
       more: false,
     };
 
-    const piece = this.writer.pieces?.offer(draft, this.#clock.monotonicMs() + UPLOAD_DELAY_MS);
+    const pieces = always ? undefined : this.writer.pieces;
+    const piece = pieces?.offer(draft, this.#clock.monotonicMs() + UPLOAD_DELAY_MS);
     if (piece === undefined) {
       await this.writer.append(draft, signal);
       return;
     }
-    this.#lastPiece = piece;
-    await untilAborted(Promise.race([piece.synced, piece.entry]), signal);
+    await untilAborted(piece, signal);
   }
 }

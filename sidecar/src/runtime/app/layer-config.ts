@@ -171,7 +171,15 @@ function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): Me
       get isLeaving() {
         return pod?.().isLeaving;
       },
-      pieces: { bodyBytesMax: shipDefaults.entryBodyBytesMax },
+      pieces: {
+        bodyBytesMax: shipDefaults.entryBodyBytesMax,
+        get maxBytes() {
+          return live.config.barrier.maxBacklog;
+        },
+        get maxAgeMs() {
+          return live.config.barrier.maxBacklogAge ?? Infinity;
+        },
+      },
     },
     health: {
       intervalMs: health.interval,

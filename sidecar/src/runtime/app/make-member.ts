@@ -9,6 +9,7 @@ import type { MemberEnd } from "../../member/member-end.ts";
 import { Member } from "../../member/member.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { KnownDamage } from "../../replica/disk/known-damage.ts";
+import { NamingFile } from "../../member/successor/naming-file.ts";
 import { FileTail } from "../../member/tail/file-tail.ts";
 import { connectBucket } from "./connect-bucket.ts";
 import { describeData } from "./describe-data.ts";
@@ -58,6 +59,7 @@ export function makeMember(wiring: Wiring): MadeMember {
     master: wiring.master,
     peers: wiring.peers,
     tail: wrapped(wiring, "tail", tail),
+    naming: new NamingFile(system.fs, folders.root, wiring.bootId),
     quarantineTail: (claimAfter) => tail.quarantine(claimAfter),
     connect: async (signal) => {
       replica = new WiredReplica(wiring, await connect(signal), damage);

@@ -448,6 +448,18 @@ export const configSchema = z.strictObject({
         "When a write counts as durable. With `Bucket`, it must be in the bucket. With `Standby`, it is enough that both the primary and its successor have synced it to their disks. The successor then also gets the writes of `Async` within about 20 ms. While there is no successor on another machine, `Standby` waits for the bucket too.",
         ["Bucket", "Standby"],
       ).prefault(DEFAULTS.barrier.waitFor),
+      maxBacklog: advanced(
+        size(
+          "Limit on the acknowledged writes that only the primary and its successor have, while the bucket is unavailable. Each of them needs about twice as much disk space, and never takes the last free space. At the limit, writes wait for the bucket.",
+          { min: 8 * MIB },
+        ).prefault(DEFAULTS.barrier.maxBacklog),
+      ),
+      maxBacklogAge: advanced(
+        duration(
+          "Limit on the age of these writes. It bounds what is lost if both of their disks are destroyed while the bucket is unavailable. At the limit, writes wait for the bucket. By default there is no limit.",
+          { min: 5000 },
+        ).optional(),
+      ),
     })
     .prefault({}),
   peer: z

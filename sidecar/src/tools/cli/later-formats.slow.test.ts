@@ -415,6 +415,10 @@ test("a primary closes the connections of a later standby, and says why once", a
     network,
     isOfMember: async () => true,
     isProtected: () => false,
+    mayBeCutOff: () => false,
+    mayRenew: () => true,
+    successor: () => undefined,
+    mayLeadByGrant: () => false,
     onChange: () => undefined,
   };
   const running = new StandbyPool({ cluster: "", epoch: 1, detectionMs: 1000 }, deps).run(

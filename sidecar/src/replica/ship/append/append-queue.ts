@@ -2,8 +2,8 @@ import { assert } from "../../../base/assert.ts";
 import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { patchBytes } from "../../../log/format/chunks.ts";
 import type { Operation } from "../../../log/format/entry.ts";
-import { withChecksum } from "../../../log/format/mutable-file-set.ts";
-import type { Appended, Draft, LogWriter, SentPiece } from "../../../log/log-types.ts";
+import { objectsIn, withChecksum } from "../../../log/format/mutable-file-set.ts";
+import type { Appended, Draft, LogWriter } from "../../../log/log-types.ts";
 import type { ShippedFileSet } from "../source/shipped-file-set.ts";
 
 /**
@@ -54,11 +54,6 @@ export class AppendQueue {
   readonly #inFlight: Promise<void>[] = [];
   /** How many drafts in `#inFlight` go straight to the bucket, and not as pieces. */
   #entries = 0;
-  /**
-   * The log entry that will carry the newest piece. `settled` resolves once that entry was passed
-   * to `onStored`, or has failed.
-   */
-  #pieces: { readonly entry: SentPiece["entry"]; readonly settled: Promise<void> } | undefined;
   #writes = NO_WRITES;
   #groups = 0;
   /** The kind of the last draft, if it has announced that more of its group follows. */
@@ -69,6 +64,9 @@ export class AppendQueue {
     this.#writer = writer;
     this.#shipped = shipped;
     this.#deps = deps;
+    writer.pieces?.onLogged((draft, appended) => {
+      if (this.#failure === undefined && !deps.signal.aborted) deps.onStored(draft, appended);
+    });
   }
 
   /** Returns the signal that aborts when the epoch ends. */
@@ -139,10 +137,11 @@ export class AppendQueue {
     await this.ready();
 
     const { pieces } = this.#writer;
-    const isPiece = pieces?.accepts(draft) === true;
+    const isPiece = isPlainWal(draft) && !this.isInsideGroup && pieces?.accepts(draft) === true;
     // Without this wait, one ordinary entry in flight would make all later drafts wait for the
     // bucket too.
     if (isPiece && this.#entries > 0) await this.idle();
+    if (isPiece && !pieces.hasRoom(draft)) await pieces.untilRoom(draft, this.signal);
 
     this.#admit(draft, isPiece);
     const piece =
@@ -173,13 +172,14 @@ export class AppendQueue {
    */
   async stored(when: "Soon" | "Eventually" = "Soon"): Promise<void> {
     if (when === "Soon") this.#writer.pieces?.flush();
-    await Promise.all([...this.#inFlight, this.#pieces?.settled]);
+    await Promise.all([...this.#inFlight, this.#untilPiecesLogged()]);
     this.throwIfFailed();
   }
 
   /** Throws the error of the first entry that has failed, if there is one. */
   throwIfFailed(): void {
     if (this.#failure !== undefined) throw this.#failure.error;
+    this.#writer.pieces?.throwIfFailed();
   }
 
   /**
@@ -229,27 +229,37 @@ export class AppendQueue {
   }
 
   /**
-   * Waits until both tails have the piece or its log entry has settled, and then frees a place in
-   * the queue. Also arranges for one call of `onStored` when the bucket has that entry. Never
-   * rejects, but records a failure, which every later call throws.
+   * Waits until a piece is durable, and then frees a place in the queue. Never rejects, but records
+   * a failure, which every later call throws.
    */
-  async #awaitPiece({ synced, entry }: SentPiece): Promise<void> {
-    if (this.#pieces?.entry !== entry) {
-      const stored = entry.then(({ draft, appended }) =>
-        this.#failure === undefined ? this.#deps.onStored(draft, appended) : undefined,
-      );
-      // An abort ends only this wait. The upload continues, because clients may already have an
-      // acknowledgement for the entry's writes.
-      const settled = untilAborted(stored, this.signal).catch((error: unknown) => {
-        this.#failure ??= { error };
-      });
-      this.#pieces = { entry, settled };
+  async #awaitPiece(durable: Promise<number | undefined>): Promise<void> {
+    try {
+      const ms = await untilAborted(durable, this.signal);
+      if (ms !== undefined) this.#deps.onSynced?.(ms);
+    } catch (error) {
+      this.#failure ??= { error };
     }
-
-    const ms = await Promise.race([synced, this.#pieces.settled]);
-    if (typeof ms === "number") this.#deps.onSynced?.(ms);
     void this.#inFlight.shift();
   }
+
+  /** Waits until the log has all pieces so far. Never rejects, but records a failure. */
+  async #untilPiecesLogged(): Promise<void> {
+    const { pieces } = this.#writer;
+    try {
+      // An abort ends only this wait. The upload continues, because clients may already have an
+      // acknowledgement for these writes.
+      if (pieces !== undefined) await untilAborted(pieces.untilLogged(), this.signal);
+    } catch (error) {
+      this.#failure ??= { error };
+    }
+  }
+}
+
+/** Returns whether the draft only changes the content of files, and takes effect by itself. */
+function isPlainWal({ kind, more, operations }: Draft): boolean {
+  const changesContent = (operation: Operation): boolean =>
+    ["append", "write", "patch"].includes(operation.type) && objectsIn(operation).length === 0;
+  return kind === "wal" && !more && operations.length > 0 && operations.every(changesContent);
 }
 
 function extraBytesOf(operation: Operation): number {

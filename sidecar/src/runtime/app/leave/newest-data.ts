@@ -4,7 +4,7 @@ import { ENTRY_BODY_BYTES_MAX, type ReadEntry } from "../../../log/format/entry.
 import type { FileSet } from "../../../log/format/file-set.ts";
 import { readUnlessDamaged } from "../../../log/log-positions.ts";
 import { FileTail } from "../../../member/tail/file-tail.ts";
-import { tailOwners, unloggedPieces } from "../../../member/tail/named-tails.ts";
+import { tailOwners, unloggedEntries } from "../../../member/tail/named-tails.ts";
 import { RUNS_MAX, type LocalState } from "../../../replica/disk/local-state.ts";
 import { findTornWals, truncateTornWals } from "../../../replica/disk/torn-wals.ts";
 import { FAR_SLOTS } from "../../../replica/reconcile/far-behind.ts";
@@ -96,7 +96,8 @@ async function mayTailsHaveMore(found: DiskAndLog, hasPrimaryFiles: boolean): Pr
   if (state === undefined || !hasPrimaryFiles || (await store.mayBeClone(state, run))) return true;
 
   try {
-    return (await unloggedPieces(tailOf(found), header.writer.member, header)) !== undefined;
+    const first = await unloggedEntries(tailOf(found), header.writer.member, header).next();
+    return first.done !== true;
   } catch (error) {
     if (hasCode(error, "TailDamaged")) return true;
     throw error;

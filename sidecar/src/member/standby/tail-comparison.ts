@@ -1,0 +1,73 @@
+import type { Clock } from "../../base/clock.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { EntryHeader } from "../../log/format/entry.ts";
+import type { StandbyAnswers } from "../../log/standby-answers.ts";
+
+/** How many leases the owner of the longer tail gets. It may have a head start of its own to wait. */
+const WAIT_LEASES = 4;
+
+export interface TailComparisonDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly leaseMs: number;
+  readonly answers: Pick<StandbyAnswers, "reportTail" | "longestTail">;
+}
+
+/** The log's last entry, the slot of its epoch's claim, and the last piece in this member's tail. */
+export interface OwnTail {
+  readonly last: EntryHeader;
+  readonly claim: number;
+  readonly readLastPiece: () => Promise<number>;
+}
+
+/**
+ * Lets the longer of the two tails end an epoch (rule 35 in docs/protocol.md). A volume may have
+ * been replaced by an older copy. During an outage of the bucket, the log is old too, and doesn't
+ * reveal that. So an owner that has to wait tells the other one, through the bucket, where its tail
+ * ends.
+ */
+export class TailComparison {
+  readonly #deps: TailComparisonDeps;
+  /** What this member has reported, and since when it has known of a longer tail (monotonic). */
+  #reported:
+    | { readonly connection: string; readonly piece: number; shorterSinceMs?: number }
+    | undefined;
+
+  constructor(deps: TailComparisonDeps) {
+    this.#deps = deps;
+  }
+
+  /** Returns whether this member must still leave the release after `last` to the other owner. */
+  yields(last: EntryHeader | undefined): boolean {
+    const { clock, leaseMs } = this.#deps;
+    const { connection, shorterSinceMs = -Infinity } = this.#reported ?? {};
+    const isCurrent = connection === last?.successor?.connection;
+    return isCurrent && clock.monotonicMs() < shorterSinceMs + WAIT_LEASES * leaseMs;
+  }
+
+  /**
+   * Reports this member's tail once, and with `mayBeCopy` looks for a longer one. Throws the errors
+   * of the bucket and of `readLastPiece`.
+   */
+  async update(own: OwnTail, mayBeCopy: boolean, signal: AbortSignal): Promise<void> {
+    const { clock, logger, answers } = this.#deps;
+    const { connection = "", tails } = own.last.successor ?? {};
+    if (this.#reported?.connection !== connection) {
+      const piece = await own.readLastPiece();
+      if (piece > (tails?.logged ?? 0)) {
+        await answers.reportTail(own.claim, connection, piece, signal);
+      }
+      this.#reported = { connection, piece };
+    }
+
+    const reported = this.#reported;
+    if (!mayBeCopy || reported.shorterSinceMs !== undefined) return;
+    const longest = await answers.longestTail(own.claim, connection, signal);
+    if (longest <= Math.max(reported.piece, tails?.logged ?? 0)) return;
+    reported.shorterSinceMs = clock.monotonicMs();
+    logger.warn(
+      { piece: reported.piece, longest },
+      "The other tail has later writes than this member's, so its owner goes first",
+    );
+  }
+}
