@@ -1,10 +1,13 @@
-// Model of fast failover (docs/protocol.md, rules 21 to 24): do two masters ever run?
+// Model of the successor (docs/protocol.md, rules 21 to 24 and 33): do two masters ever run?
 //   g++ -O2 -std=c++20 -DMEMBERS=2 -DGRANT=1 -DLEASE=2 masters.cpp -o masters && ./masters [rule]
 //
 // A member may pause for any time, and a message, a write or its answer may arrive late or never.
 // Only time passes for all. GRANT and LEASE are durations in ticks; the margin for clock drift and
 // for the kill is part of them. With -DINSTANT answers arrive at once, but requests are still late.
 // With -DLOG_ONLY there is no Lease. Standbys see each change at once, which shortens their waits.
+// A successor is named with tails, or with -DNO_TAILS without. A master runs exactly while
+// `runsMaster` holds, so it may pause and continue any number of times. A member without a tail
+// (`accept-loss`, or a clone) acts only if the primary has exited, or wouldn't answer its probe.
 #include <algorithm>
 #include <cstdint>
 #include <cstring>
@@ -19,11 +22,17 @@ constexpr bool hasLease = false;
 constexpr bool hasLease = true;
 #endif
 
+#ifdef NO_TAILS
+constexpr bool hasTails = false;
+#else
+constexpr bool hasTails = true;
+#endif
+
 static std::string broken;
 #define BROKEN(rule) ([] { static const bool is = broken == rule; return is; }())
 
 enum Pairing : u8 { alone, joining, paired, leaving };
-enum Kind : u8 { none, heartbeat, successorEntry, release, claim, take };
+enum Kind : u8 { none, heartbeat, successorEntry, drop, release, claim, take };
 
 /** `life`: for how long the sender may still rely on it, counted from when it was sent. */
 struct Request { u8 kind, life, hasLanded, isAbandoned; };
@@ -31,6 +40,7 @@ struct Member {
   u8 isPrimary, isFenced;
   u8 byLease, byLog;                  // time left after its last confirmed write to each store
   u8 pairing, link, byGrant;          // link: 1 + the standby at the other end of its connection
+  u8 isSealed;                        // its successor's tail says that it has begun to release
   Request toLog, toLease, ping;
   u8 grantWait;                       // time until its last grant has expired
   // Only for the broken rule "old-release", where a standby falls behind after a release:
@@ -41,12 +51,19 @@ struct State {
   u8 owner, isReleased, logWait;      // the log
   u8 successor;                         // 1 + the member that the log allows to release early
   u8 named[N];                        // the same in the entry that a primary is about to put
+  u8 tails, partner[N];               // 1 + whose tail the log names, and each primary has chosen
   Member m[N];
 };
 
 static bool runsMaster(const Member& m) {
   const bool needsGrant = m.pairing == paired || (m.pairing == joining && !BROKEN("needs-late")) ||
                           (m.pairing == leaving && !BROKEN("drops-early"));
+  const bool areTailsNamed = m.pairing == paired ||
+                             (m.pairing == joining && BROKEN("leads-while-naming")) ||
+                             (m.pairing == leaving && BROKEN("leads-while-dropping"));
+  const bool isGranted = m.byGrant && (m.byGrant != forever || BROKEN("leads-after-goodbye"));
+  const bool isLease = hasTails || BROKEN("leads-without-tails");
+  if (m.isPrimary && areTailsNamed && isGranted && isLease) return true;
   return m.isPrimary && (m.byLease || m.byLog) && (!needsGrant || m.byGrant);
 }
 
@@ -73,8 +90,12 @@ static void forget(State& s, int i) {
 
 static void restart(State& s, int i) {
   close(s, i);
-  if (!BROKEN("survives-restart")) forget(s, i);
+  forget(s, i);
   Member next{};
+  const bool mayHaveGranted = s.tails == i + 1 || std::count(s.partner, s.partner + N, i + 1);
+  if (mayHaveGranted && !BROKEN("forgets-grant")) next.grantWait = GRANT;
+  for (int o = 0; o < N; o++)
+    if (s.partner[o] == i + 1 && BROKEN("seal-in-memory")) s.m[o].isSealed = 0;
   if (BROKEN("old-release")) next.logWait = LEASE;
   if (!s.m[i].toLog.hasLanded) next.toLog = {s.m[i].toLog.kind, 0, 0, 1};
   if (!s.m[i].toLease.hasLanded) next.toLease = {s.m[i].toLease.kind, 0, 0, 1};
@@ -89,6 +110,7 @@ static void landInLog(State& s, int i) {
     if (o != i && !m.toLog.hasLanded) m.toLog = {};
   }
   s.isReleased = kind == release, s.logWait = LEASE;
+  if (kind != heartbeat) s.tails = kind == successorEntry && hasTails ? s.partner[i] : 0;
   if (kind != heartbeat) s.successor = kind == successorEntry ? s.named[i] : 0;
   if (kind == claim) s.owner = u8(i);
   s.m[i].toLog.hasLanded = 1;
@@ -102,7 +124,8 @@ static void landInLease(State& s, int i) {
 static void learnFromLog(State& s, int i) {
   Member& m = s.m[i];
   if (m.toLog.kind == claim) m.isPrimary = 1, m.isFenced = s.owner != i || s.isReleased;
-  if (m.toLog.kind == successorEntry) m.pairing = m.pairing == joining ? paired : alone;
+  if (m.toLog.kind == successorEntry) m.pairing = paired;
+  if (m.toLog.kind == drop) m.pairing = alone;
   if (m.isPrimary) m.byLog = std::max(m.byLog, BROKEN("counts-answers") ? u8(LEASE) : m.toLog.life);
   m.toLog = {};
 }
@@ -124,7 +147,7 @@ template <class Step> static void primarySteps(const State& s, int i, Step step)
       m.toLog = {successorEntry, LEASE, 0, 0};
     });
     if (p.pairing == paired) step("drops its successor", -1, [&](State& t, Member& m) {
-      m.pairing = leaving, t.named[i] = 0, m.toLog = {successorEntry, LEASE, 0, 0};
+      m.pairing = leaving, t.named[i] = 0, m.toLog = {drop, LEASE, 0, 0};
     });
   }
   if (p.link && !p.ping.kind)
@@ -148,8 +171,16 @@ template <class Step> static void standbySteps(const State& s, int i, Step step)
     if (s.m[o].isPrimary && s.m[o].pairing == alone) step("connects to", o, [&](State& t, Member&) {
       close(t, i), forget(t, i);
       Member& p = t.m[o];
-      p.pairing = joining, p.link = u8(i + 1), t.named[o] = u8(i + 1);
+      p.pairing = joining, p.link = u8(i + 1), t.partner[o] = t.named[o] = u8(i + 1);
     });
+    const Member& p = s.m[o];
+    const bool isPartner = s.partner[o] == i + 1 || BROKEN("clone-resumes");
+    if (p.isPrimary && p.pairing >= joining && isPartner && !p.isSealed && p.byGrant != forever)
+      step("connects again to", o, [&](State& t, Member&) {
+        close(t, i), t.m[o].link = u8(i + 1), t.m[o].ping = {};
+        const bool isNamed = hasTails ? s.tails == i + 1 : p.pairing == paired;
+        if (s.owner == o && isNamed) t.successor = u8(i + 1);
+      });
   }
   const bool isHolderGone = (s.isReleased && s.holder == s.owner && !self.isBehind) ||
                             s.holder == i || s.holder == noHolder ||
@@ -169,14 +200,23 @@ template <class Step> static void standbySteps(const State& s, int i, Step step)
   const auto send = [&](const char* name, Kind kind) {
     step(name, -1, [&](State& t, Member& m) {
       if (!BROKEN("keeps-connection")) close(t, i);
+      if (kind == release && s.partner[s.owner] == i + 1 && !BROKEN("never-seals"))
+        t.m[s.owner].isSealed = 1;
       m.toLog = {kind, LEASE, 0, 0};
     });
   };
   const bool isLogQuiet = (!s.logWait && !self.logWait) || s.isReleased || s.owner == i;
   const bool holdsLease = self.byLease || !hasLease || BROKEN("ignores-lease");
   if (holdsLease && (isLogQuiet || BROKEN("ignores-log"))) {
-    send("claims", claim);
-    if (!s.isReleased) send("releases after a lease", release);
+    const bool hasTail = s.tails == i + 1 || s.owner == i;
+    const bool isGrantOver = !self.grantWait || BROKEN("releases-while-granting");
+    const Member& p = s.m[s.owner];
+    const bool isPairOver = !p.isPrimary || p.pairing == leaving || p.byGrant == forever;
+    if (!s.tails) send("claims", claim);
+    if (!s.isReleased && (!s.tails || (hasTail && isGrantOver)))
+      send("releases after a lease", release);
+    if (s.tails && !hasTail && (isPairOver || BROKEN("accepts-loss-early")))
+      send("releases with accept-loss, or as a clone", release);
   }
   const bool isSuccessor = s.successor == i + 1 || (BROKEN("any-standby-releases") && s.successor);
   if (isSuccessor && !self.grantWait) send("releases as the successor", release);
@@ -195,6 +235,9 @@ template <class Next> static void steps(const State& s, Next next) {
     else standbySteps(s, i, step);
     if (hasLease && self.isPrimary && s.holder == i && !self.toLease.kind)
       step("renews the Lease", -1, [](State&, Member& m) { m.toLease = {take, LEASE, 0, 0}; });
+    if (hasLease && self.isPrimary && s.holder != i && !s.leaseWait && !self.toLease.kind &&
+        (runsMaster(self) || BROKEN("takes-lease-while-paused")))
+      step("takes the Lease back", -1, [](State&, Member& m) { m.toLease = {take, LEASE, 0, 0}; });
     if (self.toLog.kind && !self.toLog.hasLanded)
       step("has its put land", -1, [&](State& t, Member&) { landInLog(t, i); });
     if (self.toLog.hasLanded)
@@ -215,11 +258,12 @@ template <class Next> static void steps(const State& s, Next next) {
   while (std::next_permutation(to, to + N)) {
     const auto renamed = [&](u8 member) { return u8(member ? to[member - 1] + 1 : 0); };
     State t = s;
-    t.owner = to[s.owner], t.successor = renamed(s.successor);
+    t.owner = to[s.owner], t.successor = renamed(s.successor), t.tails = renamed(s.tails);
     if (s.holder != noHolder) t.holder = to[s.holder];
     for (int i = 0; i < N; i++) {
       Member& m = t.m[to[i]] = s.m[i];
       m.link = renamed(m.link), t.named[to[i]] = renamed(s.named[i]);
+      t.partner[to[i]] = renamed(s.partner[i]);
     }
     if (std::memcmp(&t, &best, sizeof t) < 0) best = t;
   }
@@ -243,7 +287,8 @@ static void simplify(State& s) {
     if (m.isPrimary) m.sawRelease = m.isBehind = m.grantWait = 0;
     if (m.isPrimary || m.isBehind || m.logWait <= s.logWait) m.logWait = 0;
     if (m.ping.life <= m.byGrant && m.ping.hasLanded && broken.empty()) m.ping = {};
-    if (m.pairing == alone) m.link = m.byGrant = 0, m.ping = {};
+    if (m.pairing == alone) m.link = m.byGrant = m.isSealed = 0, m.ping = {};
+    if (m.pairing == alone && m.toLog.kind != successorEntry) s.partner[i] = 0;
     if (m.pairing != joining && m.toLog.kind != successorEntry) s.named[i] = 0;
   }
 #ifdef MERGE
@@ -281,13 +326,29 @@ static bool continuesAlone(State s, int i) {
   return runsMaster(m);
 }
 
+/** Without the bucket and the Lease, the successor restarts: one grant lets the master continue. */
+static bool continuesAsPair(State s, int i) {
+  const Member& m = s.m[i];
+  if (!hasTails || !m.isPrimary || m.isFenced || m.pairing != paired) return true;
+  if (m.isSealed || m.byGrant == forever) return true;
+  const int o = s.partner[i] - 1;
+  restart(s, o), simplify(s);
+  for (int tick = 0; tick < LEASE; tick++) passTime(s);
+  steps(State(s), [&](State& t, const char* name, int who, int to) {
+    if (who == o && to == i && !std::strcmp(name, "connects again to")) s = t;
+  });
+  for (const char* name : {"pings", "is granted by", "receives the grant"}) act(s, i, name);
+  return runsMaster(m);
+}
+
 static const char* fault(const State& s) {
   if (std::count_if(s.m, s.m + N, runsMaster) > 1) return "TWO MASTERS RUN";
 #ifdef PROGRESS
   if (!isReplacedInTime(s)) return "THE SUCCESSOR DOESN'T TAKE OVER IN TIME";
   for (int i = 0; i < N; i++) if (!continuesAlone(s, i)) return "A PRIMARY CAN'T CONTINUE ALONE";
+  for (int i = 0; i < N; i++) if (!continuesAsPair(s, i)) return "A PAIR CAN'T CONTINUE";
 #endif
-  (void)isReplacedInTime, (void)continuesAlone;
+  (void)isReplacedInTime, (void)continuesAlone, (void)continuesAsPair;
   return nullptr;
 }
 
@@ -297,11 +358,9 @@ int main(int argc, char** argv) {
   first.m[0].isPrimary = 1, first.m[0].byLog = first.logWait = LEASE;
   if (hasLease) first.m[0].byLease = first.leaseWait = LEASE;
   else first.holder = noHolder;
-  const auto isEarly = [](const State& s) {
-    for (int i = 0; i < N; i++)
-      if (s.owner != i && s.m[i].isPrimary && (s.m[i].byLease || s.m[i].byLog))
-        return runsMaster(s.m[s.owner]);
-    return false;
+  const auto leadsByGrant = [](const State& s) {
+    const Member& m = s.m[s.owner];
+    return runsMaster(m) && !m.byLease && (!m.byLog || !hasTails);
   };
-  return Explorer().run(first, isEarly, "with a new master before the old lease has ended");
+  return Explorer().run(first, leadsByGrant, hasTails ? "led by a grant alone" : "led without the Lease");
 }

@@ -1,14 +1,22 @@
-// Model of acknowledgements through the successor (docs/protocol.md, rules 25 to 30).
+// Model of the tails (docs/protocol.md, rules 25 to 30 and 35): is an acknowledged write lost?
 //   g++ -O2 -std=c++20 -DMEMBERS=3 -DWRITES=2 writes.cpp -o writes && ./writes [broken rule]
 //
 // There are no clocks and no election: any member may try to take over at any moment. A member may
 // pause for any time, and a message, a put or its answer may arrive late or never. Members restart,
 // lose power and lose their volumes. Only the number of writes in one epoch is bounded.
+// A successor may connect again, a drop may be withdrawn, and a tail is uploaded in parts. With
+// -DCOPIES one volume in each epoch may be replaced by an older copy, which looks like a reboot.
 #include <algorithm>
 #include <cstdint>
 #include <string>
 using u8 = uint8_t;
 constexpr int N = MEMBERS;
+
+#ifdef COPIES
+constexpr bool hasCopies = true;
+#else
+constexpr bool hasCopies = false;
+#endif
 
 static std::string broken;
 #define BROKEN(rule) ([] { static const bool is = broken == rule; return is; }())
@@ -18,7 +26,7 @@ static u8 bit(int write) { return u8(1 << (write - 1)); }
 static u8 upTo(int write) { return u8((1 << write) - 1); }
 
 enum Pairing : u8 { alone, joining, paired, leaving };
-enum Kind : u8 { none, data, halfOfGroup, successorEntry, rest, release, claim };
+enum Kind : u8 { none, data, halfOfGroup, successorEntry, rest, release, loss, claim };
 enum Fault : u8 { noFault, lost, zombie, corrupt };
 
 struct Put { u8 kind, value, isOld, isAbandoned; };  // on its way to the next slot
@@ -29,12 +37,13 @@ struct Term {
   u8 made, pieces, known;                // its writes, those sent as pieces, those known as logged
   u8 pairing, after, names;              // its successor entry follows write `after`
   u8 link, confirmed;                    // 1 + the standby at its connection; what that has synced
+  u8 partner, isSealed;                  // 1 + who may connect again; the seal in that one's tail
   Put answer;                            // its last put has landed, and it doesn't know yet
 };
-struct Member { Term term; Tail tail; Connection connection; Put put; };
+struct Member { Term term; Tail tail; Connection connection; Put put; u8 mayBeCopy; };
 struct State {
   u8 logged, isGroupOpen, namesTails, names;  // the log; `names` has only the tails that survive
-  u8 pieces, acknowledged, fault;             // for the checks
+  u8 pieces, acknowledged, fault, hasCopy;    // for the checks
   Member m[N];
 };
 
@@ -52,6 +61,22 @@ static void restart(State& s, int i) {
   close(s, i);
   s.m[i].term = {}, s.m[i].put.isAbandoned = 1;
   if (BROKEN("tail-in-memory")) s.m[i].tail = {};
+  for (Member& m : s.m) if (m.term.partner == i + 1 && BROKEN("seal-in-memory")) m.term.isSealed = 0;
+}
+
+static void seal(State& s, int i) {
+  for (Member& m : s.m) if (m.term.partner == i + 1) m.term.isSealed = 1;
+}
+
+static void reboot(State& s, int i) {
+  restart(s, i);
+  if (!hasCopies) return;
+  s.m[i].mayBeCopy = 1;
+  for (Member& m : s.m) if (m.term.partner == i + 1 && !BROKEN("copy-resumes")) m.term.partner = 0;
+}
+
+static bool isDropSent(const Member& m) {
+  return m.put.kind == successorEntry || m.term.answer.kind == successorEntry || m.term.isFenced;
 }
 
 /** The pieces of this tail that continue the log. */
@@ -69,9 +94,9 @@ static void beginEpoch(State& s) {
   if (s.acknowledged > s.logged) s.fault = lost;
   for (Member& m : s.m) {
     if (m.term.isPrimary && !m.term.isOld) m.term.isOld = 1, m.term.final = s.logged;
-    m.tail.isOld = m.connection.isOld = 1;
+    m.tail.isOld = m.connection.isOld = 1, m.mayBeCopy = 0;
   }
-  s.logged = s.isGroupOpen = s.namesTails = s.names = s.pieces = s.acknowledged = 0;
+  s.logged = s.isGroupOpen = s.namesTails = s.names = s.pieces = s.acknowledged = s.hasCopy = 0;
 }
 
 /** The put of member i takes the next slot. All other puts fail. */
@@ -83,7 +108,8 @@ static void land(State& s, int i) {
   if (put.kind == data) s.logged = put.value, s.isGroupOpen = 0;
   if (put.kind == halfOfGroup) s.isGroupOpen = 1;
   if (put.kind == successorEntry) s.namesTails = put.value >> 7, s.names = put.value & 127;
-  if (put.kind == release) s.namesTails = s.names = 0;
+  if (put.kind == release || put.kind == loss) s.namesTails = s.names = 0;
+  if (put.kind == loss) s.acknowledged = s.logged;
   if (put.kind == rest) {
     const int count = __builtin_popcount(put.value);
     if (put.isOld || s.isGroupOpen || put.value != upTo(count) << s.logged) s.fault = corrupt;
@@ -112,6 +138,8 @@ template <class Step> static void primarySteps(const State& s, int i, Step step)
   if (p.pairing == paired) step("decides to drop its successor", -1, [](State&, Member& m) {
     m.term.pairing = leaving, m.term.names = 0, m.term.after = m.term.made;
   });
+  if (p.pairing == leaving && (!isDropSent(s.m[i]) || BROKEN("withdraws-sent-drop")))
+    step("withdraws the drop", -1, [](State&, Member& m) { m.term.pairing = paired; });
   if (p.answer.kind) step("learns that its put has landed", -1, [&](State&, Member& m) {
     if (p.answer.kind == data) m.term.known = p.answer.value;
     if (p.answer.kind == successorEntry) m.term.pairing = p.pairing == joining ? paired : alone;
@@ -133,28 +161,46 @@ template <class Step> static void standbySteps(const State& s, int i, Step step)
   const Member& self = s.m[i];
   for (int o = 0; o < N; o++) {
     const Term& p = s.m[o].term;
-    const bool resumes = BROKEN("resumes") && p.pairing == paired && !p.link && p.names >> i & 1;
+    const bool resumes = p.pairing >= joining && p.partner == i + 1 && !p.isSealed;
     const bool mayJoin = p.pairing == alone || resumes;
     if (p.isPrimary) step("connects to", o, [&](State& t, Member& m) {
       close(t, i), m.put.isAbandoned = 1;
       if (BROKEN("clears-on-connect")) m.tail = {};
       if (!mayJoin) return;
       if (p.link) close(t, p.link - 1);
-      m.connection = {1, p.isOld, u8(resumes ? p.pieces & ~p.confirmed : 0)};
+      m.connection = {1, p.isOld, u8(resumes ? p.pieces & ~p.confirmed & ~upTo(p.known) : 0)};
       Term& q = t.m[o].term;
       q.link = u8(i + 1);
-      if (!resumes) q.pairing = joining, q.after = q.made, q.names = u8(1 << i | 1 << o);
+      if (resumes) return;
+      q.pairing = joining, q.after = q.made, q.names = u8(1 << i | 1 << o), q.partner = u8(i + 1);
+      if (!p.isOld) m.mayBeCopy = 0;
     });
+    const bool areOwners = o != i && s.names >> i & 1 && s.names >> o & 1;
+    if (self.mayBeCopy && areOwners && !p.isPrimary)
+      step("compares its tail with", o, [&](State& t, Member& m) {
+        close(t, o), seal(t, o);
+        const bool isShorter = restOf(s, s.m[o].tail) & ~restOf(s, self.tail);
+        if (!isShorter || BROKEN("shorter-tail-goes")) m.mayBeCopy = 0;
+      });
   }
   const auto send = [&](const char* name, Put put) {
     step(name, -1, [&](State& t, Member& m) {
       if (!BROKEN("keeps-connection")) close(t, i);
+      if (!BROKEN("never-seals")) seal(t, i);
       m.put = put;
     });
   };
   const u8 pieces = restOf(s, self.tail);
   if (!s.namesTails || BROKEN("any-member-claims")) send("puts a claim", {claim, 0, 0, 0});
-  if (!(s.names >> i & 1)) return;
+  const bool hasPrimary = std::any_of(s.m, s.m + N, [](const Member& m) {
+    return m.term.isPrimary && !m.term.isOld;
+  });
+  if (s.namesTails && !(s.names >> i & 1) && (!hasPrimary || BROKEN("accepts-loss-early")))
+    send("puts a release with accept-loss", {loss, 0, 0, 0});
+  if (!(s.names >> i & 1) || (self.mayBeCopy && !BROKEN("trusts-copy"))) return;
+  for (int n = 1; n < WRITES; n++)
+    if (pieces & bit(n) && pieces >> n)
+      send("puts a part of its tail", {rest, u8(pieces & upTo(n)), self.tail.isOld, 0});
   if (pieces || BROKEN("empty-rest"))
     send("puts the rest of its tail", {rest, pieces, u8(pieces && self.tail.isOld), 0});
   if (!pieces || BROKEN("skips-the-rest")) send("puts a release", {release, 0, 0, 0});
@@ -195,10 +241,17 @@ template <class Next> static void steps(const State& s, Next next) {
     for (int kept = 0; kept < 1 << WRITES; kept++)
       if (kept != self.tail.written && !(kept & ~self.tail.written) && !(self.tail.synced & ~kept))
         step("loses power and keeps the pieces", kept, [&](State& t, Member& m) {
-          m.tail.written = m.tail.synced = u8(kept), restart(t, i);
+          m.tail.written = m.tail.synced = u8(kept), reboot(t, i);
         });
+    if (hasCopies) step("reboots", -1, [&](State& t, Member&) { reboot(t, i); });
+    for (int n = 0; hasCopies && !s.hasCopy && n <= WRITES; n++)
+      step("gets a copy of its volume with the pieces up to", n, [&](State& t, Member& m) {
+        m.tail.written &= upTo(n), m.tail.synced &= upTo(n), t.hasCopy = 1, reboot(t, i);
+        for (Member& o : t.m) if (o.term.partner == i + 1) o.term.isSealed = 0;
+      });
     step("loses its volume", -1, [&](State& t, Member& m) {
       restart(t, i), m.tail = {};
+      for (Member& o : t.m) if (o.term.partner == i + 1) o.term.partner = 0;
       if (BROKEN("names-members")) return;
       const u8 others = u8(~(1 << i));
       t.names &= others;
@@ -240,7 +293,9 @@ static void simplify(State& s) {
   for (Member& m : s.m) {
     Term& p = m.term;
     if (p.pairing == alone || p.pairing == paired) p.after = 0;
-    if (p.pairing != joining && !BROKEN("resumes")) p.names = 0;
+    if (p.pairing != joining) p.names = 0;
+    if (p.pairing == alone || (p.isSealed && broken.empty())) p.partner = 0;
+    if (!p.partner) p.isSealed = 0;
     if (p.answer.kind == successorEntry) p.answer.value = 0;
     p.confirmed &= u8(~upTo(p.known));
     if (!m.put.kind) m.put = {};
@@ -255,7 +310,7 @@ static const char* fault(const State& s);
 
 /** With the bucket alone, the owner of a named tail can become primary. Without tails, any can. */
 static bool canTakeOver(State s, int i) {
-  if (s.namesTails && !(s.names >> i & 1)) return true;
+  if (s.namesTails && (!(s.names >> i & 1) || s.m[i].mayBeCopy)) return true;
   restart(s, i);
   for (const char* put : {"puts the rest of its tail", "puts a release", "puts a claim"})
     if (act(s, i, put)) act(s, i, "has its put land");
@@ -273,6 +328,21 @@ static bool canContinue(State s, int i) {
   return true;
 }
 
+/** Without the bucket, a pair acknowledges all of its pieces, also if the successor restarts. */
+static bool canContinueAsPair(State s, int i) {
+  const Term& p = s.m[i].term;
+  const bool waitsForBucket = upTo(p.made) & ~upTo(p.known) & ~p.pieces;
+  if (p.isFenced || p.pairing != paired || !p.partner || p.isSealed || waitsForBucket) return true;
+  const int o = p.partner - 1;
+  restart(s, o), simplify(s);
+  steps(State(s), [&](State& t, const char* name, int who, int to) {
+    if (who == o && to == i && !std::strcmp(name, "connects to")) s = t;
+  });
+  while (act(s, o, "receives a piece")) continue;
+  act(s, o, "syncs its tail"), act(s, i, "syncs its tail");
+  return s.acknowledged == p.made;
+}
+
 static const char* fault(const State& s) {
   if (s.fault == lost) return "AN ACKNOWLEDGED WRITE IS LOST";
   if (s.fault == zombie) return "A REPLACED PRIMARY ACKNOWLEDGES A WRITE THAT THE LOG LACKS";
@@ -280,6 +350,7 @@ static const char* fault(const State& s) {
   for (int i = 0; i < N && broken.empty(); i++) {
     if (!canTakeOver(s, i)) return "A MEMBER CAN'T TAKE OVER";
     if (!canContinue(s, i)) return "A PRIMARY CAN'T CONTINUE WITHOUT ITS SUCCESSOR";
+    if (!canContinueAsPair(s, i)) return "A PAIR CAN'T CONTINUE WITHOUT THE BUCKET";
   }
   return nullptr;
 }
