@@ -14,9 +14,9 @@ import { createServer, Socket, type AddressInfo } from "node:net";
 import { join } from "node:path";
 import * as tls from "node:tls";
 import { crc32 } from "node:zlib";
-import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
-import { SystemRandom } from "../../sidecar/src/base/system/system-random.ts";
 import { FileTail } from "../../sidecar/src/member/tail/file-tail.ts";
+import { LocalFolders } from "../../sidecar/src/replica/disk/files/local-folders.ts";
+import { openSystem } from "../../sidecar/src/runtime/app/system.ts";
 
 const [step, directory = "", masterPort = "", port = "", role] = process.argv.slice(2);
 const PROXY = join(import.meta.dirname, "../../sidecar/app/hold-replies");
@@ -47,8 +47,8 @@ function openPlainFile(path: string): Append {
 /** Returns a function that appends a piece to a tail as the product does. */
 async function openProductTail(path: string): Promise<Append> {
   const logger = { debug: console.log, info: console.log, warn: console.log, error: console.log };
-  const deps = { fs: new NodeFileSystem(), random: new SystemRandom(), logger };
-  const tail = new FileTail({ tail: path, quarantine: `${path}.quarantine` }, TAIL_BYTES, deps);
+  const deps = { ...openSystem(), logger };
+  const tail = new FileTail(new LocalFolders(path), TAIL_BYTES, deps);
   await tail.prepare(1);
   let number = 0;
   return (bytes) => tail.append("floor", { number: ++number, bytes }, number - 1);

@@ -100,7 +100,7 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   const quarantine = join(beta.data, ".metamaster/quarantine");
   const [kept = ""] = readdirSync(quarantine);
   expect(kept).toMatch(/-epoch1-tail$/);
-  expect(readFileSync(join(quarantine, kept, "0.bin"), "latin1")).toContain(row);
+  expect(readFileSync(join(quarantine, kept, "writes.bin"), "latin1")).toContain(row);
   const isShown = async (): Promise<boolean> =>
     (await beta.cli("status")).out.includes(join(quarantine, kept));
   await until("the status shows the quarantine", isShown);

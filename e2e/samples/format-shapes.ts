@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Format } from "../../sidecar/src/base/format-versions.ts";
 import { sha256Hex } from "../../sidecar/src/base/sha256.ts";
+import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { bytesSource } from "../../sidecar/src/bucket/byte-source.ts";
 import { ObjectCipher, sealedSize } from "../../sidecar/src/bucket/encryption/object-cipher.ts";
 import {
@@ -22,7 +23,10 @@ import {
   type PeerMessage,
 } from "../../sidecar/src/member/successor/peer-messages.ts";
 import { encodeOperations } from "../../sidecar/src/log/format/operation-codec.ts";
-import { TailRing } from "../../sidecar/src/member/tail/tail-ring.ts";
+import { FileTail } from "../../sidecar/src/member/tail/file-tail.ts";
+import { encodePiece } from "../../sidecar/src/member/tail/piece.ts";
+import { basePath } from "../../sidecar/src/member/tail/tail-base.ts";
+import { LocalFolders } from "../../sidecar/src/replica/disk/files/local-folders.ts";
 import type { LocalState } from "../../sidecar/src/replica/disk/local-state.ts";
 import { openSystem } from "../../sidecar/src/runtime/app/system.ts";
 import { cursorOf } from "../../sidecar/src/tools/changes/change-cursor.ts";
@@ -114,16 +118,25 @@ const messages: {
 
 async function tailWithPiece(): Promise<Uint8Array> {
   const folder = mkdtempSync(join(tmpdir(), "metamaster-tail-"));
-  const path = join(folder, "tail");
-  const handle = await openSystem().fs.open(path, "createExclusive", 0o600);
+  const folders = new LocalFolders(folder);
+  const random = { float: () => 0, bytes: (count: number) => Buffer.alloc(count, 7) };
+  const tail = new FileTail(folders, ENTRY_BODY_BYTES_MAX, { ...openSystem(), random, logger: silent });
   try {
-    const ring = new TailRing(handle, path, ENTRY_BODY_BYTES_MAX);
-    await ring.format(id);
-    const end = { head: (await ring.heads())[0]!, rest: new Uint8Array() };
-    await ring.append(end, { connection: id, epoch: 1, logged: 0 }, [{ number: 1, bytes: piece }]);
-    return readFileSync(path);
+    await tail.prepare(1);
+    // The first piece is too large for the journal, and so goes to the ring.
+    for (const [index, size] of [300_000, 5000].entries()) {
+      const bytes = encodePiece({
+        kind: "wal",
+        more: false,
+        wallTimeMs: 3,
+        operations: [{ type: "append", file: "db/1.log", offset: 7, bytes: Buffer.alloc(size, "wal") }],
+        sequences: [{ database: "db", first: "1", last: "2" }],
+      });
+      await tail.append(id, { number: index + 1, bytes }, 0);
+    }
+    return readFileSync(basePath(folders.tail));
   } finally {
-    await handle.close();
+    await tail.close();
     rmSync(folder, { recursive: true });
   }
 }

@@ -166,7 +166,10 @@ function skipTailSync(role: "Primary" | "Standby"): PlantedBug {
       return overriding(fs, {
         open: async (path, ...rest) => {
           const handle = await fs.open(path, ...rest);
-          const skips = path.endsWith("/tail") && own.term.aborted === (role === "Standby");
+          const skips =
+            path.includes("/tail-files/") &&
+            !path.endsWith(".tmp") &&
+            own.term.aborted === (role === "Standby");
           return skips ? { ...handle, sync: async () => undefined } : handle;
         },
       });

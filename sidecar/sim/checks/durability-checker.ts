@@ -1,4 +1,5 @@
 import { messageOf } from "../../src/base/errors.ts";
+import { ManualClock } from "../../src/base/testing/test-clock.ts";
 import type { EntryHeader } from "../../src/log/format/entry.ts";
 import type { Draft } from "../../src/log/log-types.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
@@ -79,14 +80,15 @@ async function syncedRest(
   header: EntryHeader,
 ): Promise<Draft[]> {
   const disk = new Disk(0n, () => 0);
-  disk.makeDirectory(folders.root);
-  if (original.exists(folders.tail)) {
-    disk.append(disk.create(folders.tail), original.file(folders.tail).data.synced());
+  disk.makeDirectory(folders.tail);
+  for (const { name } of original.exists(folders.tail) ? original.list(folders.tail) : []) {
+    const path = `${folders.tail}/${name}`;
+    disk.append(disk.create(path), original.file(path).data.synced());
   }
   const process = new SimulatedProcess(new Scheduler(), "a check");
   const fs = new SimulatedFileSystem(disk, process, random, AT_ONCE);
   const logger = new Trace(() => 0).logger(owner);
-  const tail = new FileTail(folders, tailBytes, { fs, random, logger });
+  const tail = new FileTail(folders, tailBytes, { fs, clock: new ManualClock(), random, logger });
   const entries: Draft[] = [];
   for await (const entry of unloggedEntries(tail, owner, header)) entries.push(entry);
   return entries.slice(0, entries.findLastIndex(({ more }) => !more) + 1);

@@ -1,4 +1,6 @@
 import type { EntryHeader } from "../../src/log/format/entry.ts";
+import { basePath } from "../../src/member/tail/tail-base.ts";
+import { PAGE_BYTES, PAIR_BYTES } from "../../src/member/tail/tail-sectors.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import type { LogChecker } from "../checks/log-checker.ts";
 import type { TailChecker } from "../checks/tail-checker.ts";
@@ -7,6 +9,9 @@ import type { SeededRandom } from "../environment/seeded-random.ts";
 import { dataDirectory, tailFaults, type SuccessorFault } from "../profile.ts";
 
 const TAIL = new LocalFolders(dataDirectory).tail;
+const BASE = basePath(TAIL);
+/** In the simulator's small tails, the journal ends within this many bytes of the base file. */
+const JOURNAL_END = 7 * PAIR_BYTES;
 
 export interface SuccessorFaultsDeps {
   readonly random: SeededRandom;
@@ -22,7 +27,8 @@ export interface SuccessorFaultsDeps {
 }
 
 interface TailCopy {
-  readonly bytes: Uint8Array;
+  /** The content of its files, by path. */
+  readonly files: ReadonlyMap<string, Uint8Array>;
   readonly newest: ReturnType<TailChecker["knownOf"]>["newest"];
 }
 
@@ -103,43 +109,53 @@ export class SuccessorFaults {
   }
 
   copyTail(machine: Machine): void {
-    if (!machine.disk.exists(TAIL)) return;
+    const { disk } = machine;
+    if (!disk.exists(BASE)) return;
     const { newest } = this.#deps.tailChecker.knownOf(machine.name);
-    this.#copies.set(machine, { bytes: machine.disk.file(TAIL).data.view().slice(), newest });
+    const files = new Map(
+      filesOf(machine).map((path) => [path, disk.file(path).data.view().slice()]),
+    );
+    this.#copies.set(machine, { files, newest });
   }
 
   /** The machine is off. */
   damageTail(machine: Machine, fault: (typeof tailFaults)[number]): void {
     const { random, tailChecker, canLoseDisk, log } = this.#deps;
     const { disk, name } = machine;
-    if (!disk.exists(TAIL) || tailChecker.knownOf(name).isPreparing) return;
-    const file = disk.file(TAIL);
+    if (!disk.exists(BASE) || tailChecker.knownOf(name).isPreparing) return;
+    const path = random.chance(0.8) ? BASE : random.pick(filesOf(machine));
+    const file = disk.file(path);
     const bytes = file.data.view();
     if (bytes.length === 0 || (fault === "Wipe" && !canLoseDisk(machine))) return;
-    // The halves of the file are copies, and start with the two newest writes.
-    const half = Math.floor(bytes.length / 2);
-    const at = random.chance(0.3)
-      ? random.between(0, half)
-      : random.pick([0, 8192]) + random.between(0, 1023);
-    const places = (random.chance(0.8) ? [at, half + at] : [at]).filter(
+    // Each page is followed by its copy, and the newest writes begin at the journal's pages.
+    const isAnywhere = random.chance(0.3);
+    const end = isAnywhere ? bytes.length : Math.min(bytes.length, JOURNAL_END);
+    const page = random.between(0, Math.ceil(end / PAIR_BYTES) - 1);
+    const at = page * PAIR_BYTES + random.between(0, isAnywhere ? PAGE_BYTES - 1 : 511);
+    const places = (random.chance(0.8) ? [at, at + PAGE_BYTES] : [at]).filter(
       (each) => each < bytes.length,
     );
     const copy = this.#copies.get(machine);
     if (fault === "RollBack" && (copy === undefined || !this.#isExposed(copy))) return;
-    log(`the tail of ${name} is DAMAGED: ${fault} at byte ${at}`);
+    log(`the tail of ${name} is DAMAGED: ${fault} at byte ${at} of ${path}`);
     tailChecker.harm(name);
     if (fault === "Flip") {
       for (const each of places) disk.write(file, Uint8Array.of((bytes[each] ?? 0) ^ 0x10), each);
     } else if (fault === "Zeros") {
       for (const each of places) disk.write(file, new Uint8Array(512), each - (each % 512));
     } else if (fault === "Truncate") {
-      disk.truncate(file, random.pick([at, half + at]));
+      disk.truncate(file, random.pick([at, at + PAGE_BYTES]));
     } else if (fault === "Delete") {
-      disk.unlink(TAIL);
+      disk.unlink(path);
     } else if (fault === "Wipe") {
       machine.wipe();
     } else if (copy !== undefined) {
-      disk.write(file, copy.bytes, 0);
+      for (const each of filesOf(machine)) disk.unlink(each);
+      // The files are back in place even on a full disk.
+      const { capacityBytes, fault: diskFault } = disk;
+      Object.assign(disk, { capacityBytes: Infinity, fault: undefined });
+      for (const [each, content] of copy.files) disk.append(disk.create(each), content);
+      Object.assign(disk, { capacityBytes, fault: diskFault });
     }
     disk.syncAll();
   }
@@ -188,4 +204,8 @@ export class SuccessorFaults {
     machine.powerFailure();
     this.#deps.restart(machine);
   }
+}
+
+function filesOf({ disk }: Machine): string[] {
+  return disk.list(TAIL).map(({ name }) => `${TAIL}/${name}`);
 }

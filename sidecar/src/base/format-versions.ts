@@ -11,7 +11,7 @@ export const FORMAT_VERSIONS = {
   snapshot: 1,
   encryption: 1,
   state: 1,
-  tail: 1,
+  tail: 2,
   peer: 1,
   cursor: 1,
 } as const;

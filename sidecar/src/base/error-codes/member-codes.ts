@@ -222,7 +222,7 @@ export const memberErrorCodes = {
   TailRefused: {
     kind: "transient",
     meaning: "This member's tail accepts no more writes, so barriers wait for the bucket instead.",
-    remedy: "Check the disk, and that no program changes `.metamaster/tail`.",
+    remedy: "Check the disk, and that no program changes the files in `.metamaster/tail-files`.",
   },
   TermEnded: {
     kind: "fenced",

@@ -1,77 +1,15 @@
 import { describe, expect, jest, test } from "@jest/globals";
-import { Disk } from "../../../sim/environment/disk.ts";
-import { Scheduler } from "../../../sim/environment/scheduler.ts";
-import { SeededRandom } from "../../../sim/environment/seeded-random.ts";
-import { SimulatedFileSystem } from "../../../sim/environment/sim-file-system.ts";
-import { SimulatedProcess } from "../../../sim/environment/sim-process.ts";
-import { hasCode } from "../../base/errors.ts";
-import type { FileHandle } from "../../base/file-system.ts";
+import type { Disk } from "../../../sim/environment/disk.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { silent } from "../../base/testing/silent-logger.ts";
-import type { AcceptedLoss } from "../../log/format/entry.ts";
-import { FileTail } from "./file-tail.ts";
-import { encodePiece } from "./piece.ts";
-import type { ClaimAfter } from "./tail-quarantine.ts";
-import { SECTOR_BYTES } from "./tail-sectors.ts";
-import { PIECE_OVERHEAD_BYTES, type Piece } from "./tail.ts";
+import type { FileTail } from "./file-tail.ts";
+import { PAGE_BYTES, PAIR_BYTES, SECTOR_BYTES } from "./tail-sectors.ts";
+import { PIECE_OVERHEAD_BYTES } from "./tail.ts";
+import { BASE, lastOf, pieceOf, TailVolume } from "./testing/tail-volume.ts";
 
-const PATH = "/data/.metamaster/tail";
-const QUARANTINE = "/data/.metamaster/quarantine";
-const BYTES_MAX = 7800;
-const AT_ONCE = { slowShare: 0, slowMsMax: 0, watchDelayMsMax: 0, watchLostShare: 0 };
-/** Around the ends of sectors and pages. Any three in a row fit into the tail. */
-const SIZES = [1, 483, 488, 2948, 30, 4100, 0, 700, 3932, 1500, 90];
 const LOGGED_BEHIND = 3;
+/** The ring follows here. Its pages are synced before a record refers to them. */
+const JOURNAL_END = 7 * PAIR_BYTES;
 
-function pieceOf(connection: string, number: number): Piece {
-  const size = SIZES[(number - 1) % SIZES.length];
-  return { number, bytes: Buffer.alloc(size ?? 0, `${connection}:${number};`) };
-}
-
-class Volume {
-  readonly disk = new Disk(1n, () => 0);
-  readonly random: SeededRandom;
-  /** Of the newest run. */
-  process = new SimulatedProcess(new Scheduler(), "none");
-  wrap = (handle: FileHandle): FileHandle => handle;
-
-  constructor(seed = 1) {
-    this.random = new SeededRandom(seed, "tail");
-    this.disk.makeDirectory("/data");
-    this.disk.syncAll();
-  }
-
-  get bytes(): Uint8Array {
-    return this.disk.file(PATH).data.view();
-  }
-
-  start(): FileTail {
-    this.process = new SimulatedProcess(new Scheduler(), "member");
-    const fs = new SimulatedFileSystem(this.disk, this.process, this.random, AT_ONCE);
-    const open = fs.open.bind(fs);
-    fs.open = async (...args) => this.wrap(await open(...args));
-    return new FileTail({ tail: PATH, quarantine: QUARANTINE }, BYTES_MAX, {
-      fs,
-      random: this.random,
-      logger: silent,
-    });
-  }
-
-  /** False: `work` needed fewer operations. The power fails after it then. */
-  async losePower(operations: number, work: (tail: FileTail) => Promise<void>): Promise<boolean> {
-    const tail = this.start();
-    const crash = Promise.withResolvers<boolean>();
-    this.process.crashAtOperation(operations, () => {
-      this.process.crash();
-      crash.resolve(true);
-    });
-    const wasEarly = await Promise.race([crash.promise, work(tail).then(() => false)]);
-    this.disk.powerFailure(this.random);
-    return wasEarly;
-  }
-}
-
-const text = ({ number, bytes }: Piece): string => `${number} ${Buffer.from(bytes).toString()}`;
 const loggedAt = (number: number): number => Math.max(0, number - LOGGED_BEHIND);
 
 function append(tail: FileTail, connection: string, number: number): Promise<void> {
@@ -82,33 +20,14 @@ async function appendAll(tail: FileTail, connection: string, last: number): Prom
   for (let number = 1; number <= last; number++) await append(tail, connection, number);
 }
 
-/** The last piece, after a check of all that were read. */
-async function lastOf(
-  tail: FileTail,
-  connection: string,
-  after: number,
-): Promise<number | "damaged"> {
-  try {
-    const { last, pieces } = await tail.read(connection, after);
-    const expected = Array.from({ length: last - after }, (_, at) =>
-      pieceOf(connection, after + at + 1),
-    );
-    expect(pieces.map(text)).toEqual(expected.map(text));
-    return last;
-  } catch (error) {
-    if (hasCode(error, "TailDamaged")) return "damaged";
-    throw error;
-  }
-}
-
-describe("the tail file", () => {
+describe("the base of a tail", () => {
   test("keeps its ID and its pieces over many laps, for this process and a later one", async () => {
-    const volume = new Volume();
+    const volume = new TailVolume();
     const tail = volume.start();
     expect(await tail.id()).toBeUndefined();
     const id = await tail.prepare(1);
     expect(id).toMatch(/^[0-9a-f]{32}$/);
-    const { size, permissions } = volume.disk.stat(PATH) ?? {};
+    const { size, permissions } = volume.disk.stat(BASE) ?? {};
     expect(permissions).toBe(0o600);
     for (let number = 1; number <= 50; number++) {
       await append(tail, "a", number);
@@ -124,33 +43,65 @@ describe("the tail file", () => {
     expect(volume.bytes.length).toBe(size);
   });
 
-  test("holds a full entry at every offset, and refuses more", async () => {
-    const tail = new Volume().start();
+  test("holds its capacity at every offset on a full disk, and refuses much more", async () => {
+    const volume = new TailVolume();
+    volume.disk.capacityBytes = 100_000;
+    const tail = volume.start();
+    expect(tail.capacityBytes).toBe(0);
     await tail.prepare(1);
-    const full = BYTES_MAX - PIECE_OVERHEAD_BYTES;
-    for (let number = 1; number <= 20; number++) {
+    volume.disk.capacityBytes = 0;
+    const full = tail.capacityBytes - PIECE_OVERHEAD_BYTES;
+    for (let number = 1; number <= 70; number++) {
       const piece = { number, bytes: Buffer.alloc(full, number) };
       await tail.append("a", piece, number - 1);
-      expect(await tail.read("a", number - 1)).toEqual({ last: number, pieces: [piece] });
+      const { last, pieces } = await tail.read("a", number - 1);
+      expect([last, pieces.map(({ bytes }) => piece.bytes.equals(bytes))]).toEqual([
+        number,
+        [true],
+      ]);
     }
-    expect(await codeOf(tail.append("a", pieceOf("a", 21), 19))).toBe("TailRefused");
-    expect(await codeOf(tail.append("a", pieceOf("a", 21), 20))).toBe("TailRefused");
+    const large = { number: 71, bytes: Buffer.alloc(2 * full) };
+    expect(await codeOf(tail.append("a", large, 69))).toBe("DiskFull");
+    expect(await codeOf(tail.append("a", pieceOf("a", 71), 70))).toBe("DiskFull");
+  });
+
+  test("stores nearly every small piece with one write of a page and its copy, and one sync", async () => {
+    const volume = new TailVolume();
+    const calls: string[] = [];
+    volume.wrap = (handle) => ({
+      ...handle,
+      write: (bytes, at) => {
+        calls.push(`write ${bytes.length} at ${at % PAIR_BYTES}`);
+        return handle.write(bytes, at);
+      },
+      sync: async () => void calls.push("sync"),
+    });
+    const tail = await volume.prepared(8 << 20);
+    const costs: string[] = [];
+    for (let number = 1; number <= 200; number++) {
+      await tail.append("a", { number, bytes: Buffer.alloc(200) }, number - 1);
+      costs.push(calls.splice(0).join(", "));
+    }
+    expect(costs.filter((cost) => cost === "write 8192 at 0, sync")).toHaveLength(196);
   });
 
   test("shares a sync among waiting pieces, also if they fill the ring twice", async () => {
-    const volume = new Volume();
+    const volume = new TailVolume();
     const tail = volume.start();
     await tail.prepare(1);
     let syncs = 0;
     volume.wrap = (handle) => ({ ...handle, sync: () => handle.sync().then(() => void syncs++) });
-    const appends = Array.from({ length: 30 }, (_, at) => append(tail, "a", at + 1));
+    await append(tail, "a", 1);
+    syncs = 0;
+    const appends = Array.from({ length: 29 }, (_, at) => append(tail, "a", at + 2));
     const read = lastOf(tail, "a", 28);
     await Promise.all([...appends, append(tail, "a", 31)]);
-    expect([await read, syncs]).toEqual([30, 2]);
+    // The ring and the journal are synced for the batch, and the journal again for the last piece.
+    expect([await read, syncs]).toEqual([30, 3]);
   });
 
   test("refuses a gap, and a connection that has ended", async () => {
-    const volume = new Volume();
+    const volume = new TailVolume();
     const tail = volume.start();
     await tail.prepare(1);
     await appendAll(tail, "a", 2);
@@ -158,12 +109,49 @@ describe("the tail file", () => {
     expect(await codeOf(append(tail, "a", 3))).toBe("TailRefused");
     await append(tail, "b", 2);
     expect(await codeOf(append(tail, "b", 4))).toBe("TailRefused");
-    expect(await codeOf(append(volume.start(), "b", 1))).toBe("TailRefused");
+    expect(await codeOf(append(tail, "b", 3))).toBe("TailRefused");
+    expect(await codeOf(append(volume.start(), "b", 3))).toBe("TailRefused");
+    expect(await codeOf(append(await volume.prepared(), "b", 4))).toBe("TailRefused");
     expect(await lastOf(tail, "b", 0)).toBe(2);
   });
 
+  test("continues its connection in a later process, and stores no piece twice", async () => {
+    const volume = new TailVolume();
+    await appendAll(await volume.prepared(), "a", 3);
+    const later = await volume.prepared();
+    expect(await codeOf(append(later, "b", 2))).toBe("TailRefused");
+    await Promise.all([1, 2, 3, 4, 3, 4, 5].map((number) => append(later, "a", number)));
+    expect(await lastOf(later, "a", 2)).toBe(5);
+  });
+
+  test("writes a piece again before it confirms it, in case an earlier sync has failed", async () => {
+    const volume = new TailVolume();
+    let isFailing = false;
+    volume.wrap = (handle) => ({
+      ...handle,
+      sync: () => (isFailing ? Promise.reject(new Error("EIO")) : handle.sync()),
+    });
+    const tail = await volume.prepared();
+    await append(tail, "a", 1);
+    const onDisk = volume.bytes.slice();
+    isFailing = true;
+    expect(await codeOf(append(tail, "a", 2))).toBe("Error: EIO");
+
+    // The kernel keeps the pages of the failed sync in its cache, but never writes them.
+    volume.wrap = (handle) => ({
+      ...handle,
+      write: (bytes, at) => {
+        onDisk.set(bytes, at);
+        return handle.write(bytes, at);
+      },
+    });
+    await append(await volume.prepared(), "a", 2);
+    volume.bytes.set(onDisk);
+    expect(await lastOf(volume.start(), "a", 0)).toBe(2);
+  });
+
   test("leaves nothing on a full disk, and needs no space once it exists", async () => {
-    const volume = new Volume();
+    const volume = new TailVolume();
     const tail = volume.start();
     volume.disk.capacityBytes = 30_000;
     const write = jest.spyOn(volume.disk, "write");
@@ -178,7 +166,7 @@ describe("the tail file", () => {
   });
 
   test.each(["write", "sync"])("ends a connection after a failed %s", async (call) => {
-    const volume = new Volume();
+    const volume = new TailVolume();
     const tail = volume.start();
     await tail.prepare(1);
     let queued: Promise<string> | undefined;
@@ -202,20 +190,24 @@ describe("the tail file", () => {
     ];
     expect(codes).toEqual(["Error: EIO", "Error: EIO", "Error: EIO"]);
     expect(await lastOf(tail, "a", 0)).toBeGreaterThanOrEqual(2);
+    await tail.prepare(1);
+    expect(await codeOf(append(tail, "a", 3))).toBe("Error: EIO");
     await appendAll(tail, "b", 2);
     expect(await lastOf(tail, "b", 0)).toBe(2);
   });
 
   test("reads the other copy if the disk can't read one", async () => {
-    const volume = new Volume();
+    const volume = new TailVolume();
     const tail = volume.start();
     await tail.prepare(1);
     await appendAll(tail, "a", 6);
-    let unreadableBelow = volume.bytes.length / 2;
+    let unreadableBelow = PAGE_BYTES;
     volume.wrap = (handle) => ({
       ...handle,
       read: (target, at) =>
-        at < unreadableBelow ? Promise.reject(new Error("EIO")) : handle.read(target, at),
+        at % PAIR_BYTES < unreadableBelow
+          ? Promise.reject(new Error("EIO"))
+          : handle.read(target, at),
     });
     expect(await lastOf(tail, "a", 3)).toBe(6);
     unreadableBelow = Infinity;
@@ -223,10 +215,10 @@ describe("the tail file", () => {
   });
 
   test.each<[string, (disk: Disk) => void]>([
-    ["removed", (disk) => disk.unlink(PATH)],
-    ["emptied", (disk) => disk.truncate(disk.file(PATH), 0)],
+    ["removed", (disk) => disk.unlink(BASE)],
+    ["emptied", (disk) => disk.truncate(disk.file(BASE), 0)],
   ])("confirms no piece once it is %s, and returns with another ID", async (_, harm) => {
-    const volume = new Volume();
+    const volume = new TailVolume();
     const tail = volume.start();
     const id = await tail.prepare(1);
     await appendAll(tail, "a", 2);
@@ -244,7 +236,7 @@ describe("a power failure", () => {
     "at any operation loses nothing and is no damage, seed %i",
     async (seed) => {
       // One volume for all, so that the remains of the failures add up.
-      const volume = new Volume(seed);
+      const volume = new TailVolume(seed);
       let id: string | undefined;
       for (let operations = 0, wasEarly = true; wasEarly; operations++) {
         const connection = `c${operations}`;
@@ -271,9 +263,9 @@ describe("a power failure", () => {
     },
   );
 
-  test.each([1, 2, 4, 6, 15])("may keep any sectors of the write of piece %i", async (number) => {
+  test.each([2, 3, 4, 6, 15])("may keep any sectors of the record of piece %i", async (number) => {
     const { volume, before, after } = await written(number);
-    const changed = sectorsOf(after).filter((at) => !isSame(before, after, at));
+    const changed = sectorsOf(after).filter((at) => !isSame(before, after, at) && at < JOURNAL_END);
     for (let round = 0; round < 60; round++) {
       volume.bytes.set(after);
       const share = volume.random.float();
@@ -286,6 +278,30 @@ describe("a power failure", () => {
       expect([number - 1, number]).toContain(last);
     }
   });
+
+  test("leaves nothing that a later record of another length could be mixed with", async () => {
+    const { volume, before, after } = await written(3);
+    const [, second = 0] = sectorsOf(after).filter((at) => !isSame(before, after, at));
+    for (const at of [second, second + PAGE_BYTES]) HARMS.stale(volume.bytes, at, before);
+    const tail = await volume.prepared();
+    await append(tail, "a", 1);
+    const resumed = volume.bytes.slice();
+    await Promise.all([append(tail, "a", 3), append(tail, "a", 4)]);
+
+    const first = second - SECTOR_BYTES;
+    for (const at of [first, first + PAGE_BYTES]) HARMS.stale(volume.bytes, at, resumed);
+    expect(await lastOf(volume.start(), "a", 0)).toBe(2);
+  });
+});
+
+test("a synced record that both copies lack is damage if another one follows it", async () => {
+  const volume = new TailVolume();
+  const tail = await volume.prepared();
+  const before = volume.bytes.slice();
+  await appendAll(tail, "a", 2);
+  // The second half of the journal has an empty record, and then one page for each piece.
+  volume.bytes.set(before.subarray(5 * PAIR_BYTES, 6 * PAIR_BYTES), 5 * PAIR_BYTES);
+  expect(await lastOf(tail, "a", 0)).toBe("damaged");
 });
 
 type Harm = (bytes: Uint8Array, at: number, before?: Uint8Array) => void;
@@ -296,7 +312,7 @@ const HARMS = {
   },
   zero: (bytes, at) => void bytes.fill(0, at, at + SECTOR_BYTES),
   misplace: (bytes, at) => {
-    const from = (at + 16 * SECTOR_BYTES) % bytes.length;
+    const from = (at + PAIR_BYTES) % bytes.length;
     bytes.copyWithin(at, from, from + SECTOR_BYTES);
   },
   stale: (bytes, at, before) => bytes.set(before?.subarray(at, at + SECTOR_BYTES) ?? [], at),
@@ -305,8 +321,8 @@ const HARMS = {
 /** The file before and after the write of piece `last`, which follows another connection. */
 async function written(
   last: number,
-): Promise<{ volume: Volume; before: Uint8Array; after: Uint8Array }> {
-  const volume = new Volume(last);
+): Promise<{ volume: TailVolume; before: Uint8Array; after: Uint8Array }> {
+  const volume = new TailVolume(last);
   const tail = volume.start();
   await tail.prepare(1);
   await appendAll(tail, "earlier", 9);
@@ -345,11 +361,10 @@ describe.each([1, 3, 6, 21])("damage after piece %i", (last) => {
     "to both is never a shorter tail: %s",
     async (harm) => {
       const { volume, after } = await written(last);
-      const half = after.length / 2;
       const outcomes = new Set<unknown>();
-      for (const at of sectorsOf(after.subarray(half))) {
+      for (const at of sectorsOf(after).filter((each) => each % PAIR_BYTES < PAGE_BYTES)) {
         volume.bytes.set(after);
-        for (const copy of [at, half + at]) HARMS[harm](volume.bytes, copy);
+        for (const copy of [at, at + PAGE_BYTES]) HARMS[harm](volume.bytes, copy);
         outcomes.add(await lastOf(volume.start(), "a", logged));
         await volume.start().prepare(1);
         outcomes.add(await lastOf(volume.start(), "a", logged));
@@ -360,7 +375,7 @@ describe.each([1, 3, 6, 21])("damage after piece %i", (last) => {
 
   test("by truncation is never a shorter tail", async () => {
     const { volume, after } = await written(last);
-    const file = volume.disk.file(PATH);
+    const file = volume.disk.file(BASE);
     const outcomes = new Set<unknown>();
     for (const size of sectorsOf(after)) {
       volume.disk.write(file, after, 0);
@@ -370,101 +385,21 @@ describe.each([1, 3, 6, 21])("damage after piece %i", (last) => {
     expect(outcomes).toEqual(new Set([last, "damaged"]));
   });
 
-  test.each([0, 1])("to all of half %i is repaired at the next start", async (index) => {
+  test.each([0, 1])("to copy %i of all pages is repaired at the next start", async (copy) => {
     const { volume, after } = await written(last);
-    const half = after.length / 2;
-    volume.bytes.fill(0, index * half, (index + 1) * half);
+    for (let at = copy * PAGE_BYTES; at < after.length; at += PAIR_BYTES) {
+      volume.bytes.fill(0, at, at + PAGE_BYTES);
+    }
     await volume.start().prepare(1);
     expect(Buffer.compare(volume.bytes, after)).toBe(0);
   });
-});
 
-/** Pieces 1 to 3 of epoch 4, each with one byte of a WAL. The log is known to have the first. */
-async function withWal(volume: Volume): Promise<FileTail> {
-  const tail = volume.start();
-  await tail.prepare(4);
-  for (const number of [1, 2, 3]) {
-    const operation = { type: "append", file: "db/000005.log", offset: 10 + number } as const;
-    const operations = [{ ...operation, bytes: Buffer.from(`${number}`) }];
-    const sequences = [{ database: "db", first: `${number}`, last: `${number}` }];
-    const bytes = encodePiece({ kind: "wal", more: false, operations, sequences });
-    await tail.append("a", { number, bytes }, Math.min(1, number - 1));
-  }
-  return tail;
-}
-
-function claimWith(acceptedLoss: AcceptedLoss | undefined): ClaimAfter {
-  return async (epoch) => (epoch === 4 ? { slot: 90, wallTimeMs: 0, acceptedLoss } : undefined);
-}
-
-describe("a tail that returns", () => {
-  const KEPT = `${QUARANTINE}/19700101T000000Z-epoch4-tail`;
-  const kept = ({ disk }: Volume, name: string): string =>
-    Buffer.from(disk.file(`${KEPT}/${name}`).data.view()).toString();
-
-  test.each<[string, ClaimAfter]>([
-    ["its epoch continues", async () => undefined],
-    ["the other owner has released", claimWith(undefined)],
-    ["the log has all its pieces", claimWith({ connection: "a", logged: 3 })],
-    ["a later successor was lost", claimWith({ connection: "b", logged: 0 })],
-  ])("stays if %s", async (_, claimAfter) => {
-    const volume = new Volume();
-    await withWal(volume);
-    expect(await volume.start().quarantine(claimAfter)).toBeUndefined();
-    expect([volume.disk.exists(PATH), volume.disk.exists(QUARANTINE)]).toEqual([true, false]);
-  });
-
-  test.each<[AcceptedLoss, string, number]>([
-    [{ connection: "a", logged: 2 }, "3", 13],
-    [{}, "23", 12],
-  ])("goes to quarantine once after the loss of %j", async (loss, bytes, offset) => {
-    const volume = new Volume();
-    const tail = await withWal(volume);
-    expect(await tail.quarantine(claimWith(loss))).toBe(KEPT);
-    expect(kept(volume, "0.bin")).toBe(bytes);
-    expect(JSON.parse(kept(volume, "report.json"))).toMatchObject({
-      sequences: [{ database: "db", first: bytes[0], last: "3" }],
-      changes: [{ type: "append", file: "db/000005.log", offset, bytes: "0.bin" }],
-    });
-    expect(await tail.quarantine(claimWith(loss))).toBeUndefined();
-    await tail.prepare(5);
-    await appendAll(tail, "b", 2);
-    expect(await tail.quarantine(claimWith(loss))).toBeUndefined();
-  });
-
-  test("takes no pieces until it could be checked", async () => {
-    const tail = await withWal(new Volume());
-    await expect(tail.quarantine(() => Promise.reject(new Error("away")))).rejects.toThrow("away");
-    await expect(tail.prepare(5)).rejects.toThrow("could not be checked");
-    await tail.quarantine(claimWith(undefined));
-    await tail.prepare(5);
-  });
-
-  test.each([
-    ["its newest head", 0],
-    ["its newest piece", 1],
-    ["its older head", 16],
-  ])("goes to quarantine as it is if %s is damaged", async (_, sector) => {
-    const volume = new Volume();
-    const tail = await withWal(volume);
-    for (const half of [0, volume.bytes.length / 2]) {
-      HARMS.zero(volume.bytes, half + sector * SECTOR_BYTES);
-    }
-    expect(await tail.quarantine(claimWith({ connection: "a", logged: 2 }))).toBe(KEPT);
-    expect(kept(volume, "report.json")).toContain("is damaged");
-    expect(volume.disk.exists(`${KEPT}/tail`)).toBe(true);
-  });
-
-  test("reaches the quarantine although the power fails at any operation", async () => {
-    for (let operations = 0, wasEarly = true; wasEarly; operations++) {
-      const volume = new Volume(operations);
-      await withWal(volume);
-      wasEarly = await volume.losePower(operations, async (tail) => {
-        await tail.quarantine(claimWith({}));
-      });
-      await volume.start().quarantine(claimWith({}));
-      expect([kept(volume, "0.bin"), volume.disk.exists(PATH)]).toEqual(["23", false]);
-      expect(kept(volume, "report.json")).toContain("0.bin");
-    }
+  test("to the whole journal refuses no new connection", async () => {
+    const { volume } = await written(last);
+    volume.bytes.fill(0, PAIR_BYTES);
+    const tail = await volume.prepared();
+    expect(await lastOf(tail, "a", logged)).toBe("damaged");
+    await appendAll(tail, "b", 9);
+    expect(await lastOf(volume.start(), "b", 6)).toBe(9);
   });
 });

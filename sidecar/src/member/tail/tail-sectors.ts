@@ -1,165 +1,208 @@
+/**
+ * The lowest layer of the tail's files (docs/reference/formats.md#the-tail). Each page is directly
+ * followed by its copy, so one write stores both. Each sector has its own checksum, so a write that
+ * didn't reach the disk leaves a valid older sector, and damage leaves an invalid one.
+ */
 import { crc32 } from "node:zlib";
+import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle } from "../../base/file-system.ts";
 
 /** The size of a sector, which a disk writes completely or not at all. */
 export const SECTOR_BYTES = 512;
-const KEY_AT = 4;
-const STAMP_AT = 12;
-const PAYLOAD_AT = 20;
-/** The bytes of a sector that are left after its checksum, key and stamp. */
-export const PAYLOAD_BYTES = SECTOR_BYTES - PAYLOAD_AT;
-/** How many sectors are handled at once. Computing that many checksums doesn't delay a ping. */
-export const CHUNK_SECTORS = 512;
-
 /**
- * The content of a sector. `key` and `stamp` distinguish the expected content from that of an
- * earlier write to the same place.
+ * The sectors in a page. The kernel writes whole pages, so a write must share no page with synced
+ * data that is still needed.
  */
-export interface Sector {
-  readonly key: bigint;
+export const PAGE_SECTORS = 8;
+export const PAGE_BYTES = PAGE_SECTORS * SECTOR_BYTES;
+/** The bytes of a page and its copy. */
+export const PAIR_BYTES = 2 * PAGE_BYTES;
+/** How many pages are handled at once. Computing that many checksums doesn't delay a ping. */
+export const RUN_PAGES = 64;
+
+const KEY_AT = 4;
+const STAMP_AT = 10;
+const NEXT_NUMBER_AT = 16;
+const NEXT_DISTANCE_AT = 22;
+const PAYLOAD_AT = 26;
+export const PAYLOAD_BYTES = SECTOR_BYTES - PAYLOAD_AT;
+export const PAGE_PAYLOAD_BYTES = PAGE_SECTORS * PAYLOAD_BYTES;
+const COPIES = [0, 1] as const;
+
+/** The fields before a sector's payload. */
+export interface Label {
+  /** `key` and `stamp` distinguish the expected content from that of an earlier write. */
+  readonly key: number;
   readonly stamp: number;
-  readonly payload: Uint8Array;
+  /** The first piece that begins in or after this sector of the stream. */
+  readonly nextNumber: number;
+  /** The bytes of the stream from the start of this sector to that piece. */
+  readonly nextDistance: number;
 }
 
-const EMPTY_SECTOR: Sector = { key: 0n, stamp: 0, payload: new Uint8Array() };
+/** The label of a sector that is valid, but has no content. */
+export const EMPTY_LABEL: Label = { key: 0, stamp: 0, nextNumber: 0, nextDistance: 0 };
 
-/**
- * A file whose two halves have the same sectors. Each sector has its own checksum, so a write that
- * didn't reach the disk leaves a valid older sector, and damage leaves an invalid one.
- */
-export class MirroredSectors {
-  readonly handle: FileHandle;
-  /** The number of sectors in each half. */
+/** Consecutive pages of a file with their copies, in memory. Sectors count from the first page. */
+export class Pages {
+  /** The position of the first page in its file. */
+  readonly first: number;
   readonly count: number;
+  readonly bytes: Buffer;
 
-  constructor(handle: FileHandle, count: number) {
-    this.handle = handle;
+  constructor(first: number, count: number) {
+    this.first = first;
     this.count = count;
-  }
-
-  /** Returns the size that the file should have, with both halves. */
-  get bytes(): number {
-    return 2 * this.count * SECTOR_BYTES;
+    this.bytes = Buffer.alloc(count * PAIR_BYTES);
   }
 
   /**
-   * Writes the sectors to both halves of the file, starting at sector `first`. Doesn't sync. Even
-   * if it rejects, both writes have finished.
+   * Reads pages from a file. A copy that the disk can't read is left invalid. Throws if the disk
+   * can read neither copy of a page.
    */
-  async write(first: number, sectors: readonly Sector[]): Promise<void> {
-    const bytes = encode(first, sectors);
-    await allDone([0, 1].map((half) => this.handle.write(bytes, this.#offset(half, first))));
-  }
-
-  /**
-   * Reads `count` sectors from sector `first` on, and returns the valid copies of each: two, one or
-   * none.
-   */
-  async read(first: number, count: number): Promise<Sector[][]> {
-    const halves = await this.#readHalves(first, count);
-    return Array.from({ length: count }, (_, index) => halves.flatMap((half) => half[index] ?? []));
-  }
-
-  /**
-   * Overwrites every sector with an empty one, so that later writes allocate no disk space. Doesn't
-   * sync.
-   */
-  async fill(): Promise<void> {
-    for (const { first, length } of this.#chunks()) {
-      await this.write(
-        first,
-        Array.from({ length }, () => EMPTY_SECTOR),
-      );
+  static async read(handle: FileHandle, first: number, count: number): Promise<Pages> {
+    const pages = new Pages(first, count);
+    try {
+      await handle.read(pages.bytes, first * PAIR_BYTES);
+    } catch {
+      for (let page = 0; page < count; page++) await pages.#readCopies(handle, page);
     }
+    return pages;
+  }
+
+  /** Writes all pages with one call. Doesn't sync. */
+  write(handle: FileHandle): Promise<void> {
+    return handle.write(this.bytes, this.first * PAIR_BYTES);
+  }
+
+  /** Writes one copy of a sector. Doesn't sync. */
+  writeCopy(handle: FileHandle, sector: number, copy: number): Promise<void> {
+    return handle.write(this.copy(sector, copy), this.first * PAIR_BYTES + offsetOf(sector, copy));
+  }
+
+  /** Returns the memory of copy 0 or 1 of a sector, whether it is valid or not. */
+  copy(sector: number, copy: number): Buffer {
+    const at = offsetOf(sector, copy);
+    return this.bytes.subarray(at, at + SECTOR_BYTES);
+  }
+
+  /** Returns the copies of a sector that have the right checksum: two, one or none. */
+  validCopies(sector: number): Buffer[] {
+    return COPIES.map((copy) => this.copy(sector, copy)).filter((bytes) =>
+      this.#isValid(sector, bytes),
+    );
+  }
+
+  /** Returns a valid copy of the sector that has this key and stamp, or undefined. */
+  find(sector: number, key: number, stamp: number): Buffer | undefined {
+    for (const copy of COPIES) {
+      const hasLabel =
+        this.#numberAt(sector, copy, STAMP_AT) === stamp &&
+        this.#numberAt(sector, copy, KEY_AT) === key;
+      const bytes = hasLabel ? this.copy(sector, copy) : undefined;
+      if (bytes !== undefined && this.#isValid(sector, bytes)) return bytes;
+    }
+    return undefined;
+  }
+
+  /** Returns the highest stamp of all valid sectors, or `floor` if that is higher. */
+  highestStamp(floor: number): number {
+    let highest = floor;
+    for (let sector = 0; sector < this.count * PAGE_SECTORS; sector++) {
+      for (const copy of COPIES) {
+        const stamp = this.#numberAt(sector, copy, STAMP_AT);
+        if (stamp > highest && this.#isValid(sector, this.copy(sector, copy))) highest = stamp;
+      }
+    }
+    return highest;
+  }
+
+  /** Encodes both copies of a sector. Zeros fill up a short payload. */
+  set(sector: number, label: Label, payload?: Uint8Array): void {
+    const bytes = this.copy(sector, 0).fill(0);
+    bytes.writeUIntLE(label.key, KEY_AT, 6);
+    bytes.writeUIntLE(label.stamp, STAMP_AT, 6);
+    bytes.writeUIntLE(label.nextNumber, NEXT_NUMBER_AT, 6);
+    bytes.writeUInt32LE(label.nextDistance, NEXT_DISTANCE_AT);
+    if (payload !== undefined) bytes.set(payload, PAYLOAD_AT);
+    this.seal(sector);
+  }
+
+  /** Gives copy 0 of a sector its checksum, and makes copy 1 equal to it. */
+  seal(sector: number): void {
+    const bytes = this.copy(sector, 0);
+    bytes.writeUInt32LE(this.#checksum(sector, bytes));
+    this.bytes.set(bytes, offsetOf(sector, 1));
   }
 
   /**
-   * Restores the file's size, and replaces each invalid copy of a sector with the valid one.
-   * Returns how many copies it replaced. Doesn't sync.
+   * Replaces each invalid copy of a sector with the valid one, here and in the file. Returns how
+   * many copies it replaced. Doesn't sync.
    */
-  async repair(): Promise<number> {
-    if ((await this.handle.stat()).size !== this.bytes) await this.handle.truncate(this.bytes);
+  async repair(handle: FileHandle): Promise<number> {
     let repaired = 0;
-    for (const { first, length } of this.#chunks()) {
-      const halves = await this.#readHalves(first, length);
-      for (const [half, own] of halves.entries()) {
-        const other = halves[1 - half] ?? [];
-        for (let index = 0; index < length; index++) {
-          const good = other[index];
-          if (own[index] !== undefined || good === undefined) continue;
-          await this.handle.write(encode(first + index, [good]), this.#offset(half, first + index));
-          repaired++;
-        }
-      }
+    for (let sector = 0; sector < this.count * PAGE_SECTORS; sector++) {
+      if (this.copy(sector, 0).equals(this.copy(sector, 1))) continue;
+      const bad = COPIES.filter((copy) => !this.#isValid(sector, this.copy(sector, copy)));
+      const [copy] = bad;
+      if (copy === undefined || bad.length > 1) continue;
+      this.copy(sector, copy).set(this.copy(sector, 1 - copy));
+      await this.writeCopy(handle, sector, copy);
+      repaired++;
     }
     return repaired;
   }
 
-  /**
-   * Reads the same sectors from both halves, and returns one list per half, with undefined for an
-   * invalid sector. A half that the disk can't read gives an empty list. Throws if it can read
-   * neither.
-   */
-  async #readHalves(first: number, count: number): Promise<(Sector | undefined)[][]> {
-    const reads = [0, 1].map(async (half) => {
-      const bytes = Buffer.alloc(count * SECTOR_BYTES);
-      await this.handle.read(bytes, this.#offset(half, first));
-      return Array.from({ length: count }, (_, index) =>
-        decode(first + index, bytes.subarray(index * SECTOR_BYTES, (index + 1) * SECTOR_BYTES)),
-      );
+  /** Reads the two copies of a page separately. Throws if both reads fail. */
+  async #readCopies(handle: FileHandle, page: number): Promise<void> {
+    const reads = COPIES.map((copy) => {
+      const at = offsetOf(page * PAGE_SECTORS, copy);
+      return handle.read(this.bytes.subarray(at, at + PAGE_BYTES), this.first * PAIR_BYTES + at);
     });
     const results = await Promise.allSettled(reads);
     if (results.every(({ status }) => status === "rejected")) await Promise.all(reads);
-    return results.map((result) => (result.status === "fulfilled" ? result.value : []));
   }
 
-  /** Yields ranges of at most `CHUNK_SECTORS` sectors that together cover one half of the file. */
-  *#chunks(): Iterable<{ first: number; length: number }> {
-    for (let first = 0; first < this.count; first += CHUNK_SECTORS) {
-      yield { first, length: Math.min(CHUNK_SECTORS, this.count - first) };
-    }
+  #numberAt(sector: number, copy: number, at: number): number {
+    return this.bytes.readUIntLE(offsetOf(sector, copy) + at, 6);
   }
 
-  /** Returns the byte offset in the file of a sector in half 0 or 1. */
-  #offset(half: number, sector: number): number {
-    return (half * this.count + sector) * SECTOR_BYTES;
+  #isValid(sector: number, bytes: Buffer): boolean {
+    return bytes.readUInt32LE() === this.#checksum(sector, bytes);
+  }
+
+  /** Returns a sector's CRC-32, seeded with its position so that it is valid only in that place. */
+  #checksum(sector: number, bytes: Buffer): number {
+    return crc32(bytes.subarray(KEY_AT), this.first * PAGE_SECTORS + sector);
   }
 }
 
-/** Waits until all writes have settled, and only then rejects if one has failed. */
-async function allDone(writes: readonly Promise<void>[]): Promise<void> {
-  await Promise.allSettled(writes);
-  await Promise.all(writes);
-}
-
-/** Encodes consecutive sectors, with checksums for their positions from sector `first` on. */
-function encode(first: number, sectors: readonly Sector[]): Buffer {
-  const bytes = Buffer.alloc(sectors.length * SECTOR_BYTES);
-  for (const [index, { key, stamp, payload }] of sectors.entries()) {
-    const sector = bytes.subarray(index * SECTOR_BYTES, (index + 1) * SECTOR_BYTES);
-    sector.writeBigUInt64LE(key, KEY_AT);
-    sector.writeBigUInt64LE(BigInt(stamp), STAMP_AT);
-    sector.set(payload, PAYLOAD_AT);
-    sector.writeUInt32LE(checksum(first + index, sector));
-  }
-  return bytes;
-}
-
-/**
- * Decodes the sector that was read at position `place`. Returns undefined if its checksum is wrong.
- */
-function decode(place: number, sector: Buffer): Sector | undefined {
-  if (sector.readUInt32LE() !== checksum(place, sector)) return undefined;
+/** Decodes the fields before a sector's payload. */
+export function labelOf(sector: Buffer): Label {
   return {
-    key: sector.readBigUInt64LE(KEY_AT),
-    stamp: Number(sector.readBigUInt64LE(STAMP_AT)),
-    payload: sector.subarray(PAYLOAD_AT),
+    key: sector.readUIntLE(KEY_AT, 6),
+    stamp: sector.readUIntLE(STAMP_AT, 6),
+    nextNumber: sector.readUIntLE(NEXT_NUMBER_AT, 6),
+    nextDistance: sector.readUInt32LE(NEXT_DISTANCE_AT),
   };
 }
 
-/**
- * Returns the CRC-32 of a sector, seeded with its position so that it is valid only in that place.
- */
-function checksum(place: number, sector: Buffer): number {
-  return crc32(sector.subarray(KEY_AT), place);
+/** Returns the bytes of a sector that follow its label. */
+export function payloadOf(sector: Buffer): Buffer {
+  return sector.subarray(PAYLOAD_AT);
+}
+
+/** Builds an error with the message "The tail <path> <what>." */
+export function tailError(
+  code: "TailDamaged" | "TailRefused" | "DiskFull",
+  path: string,
+  what: string,
+): MetaMasterError {
+  return new MetaMasterError(code, `The tail ${path} ${what}.`, { details: { path } });
+}
+
+/** Returns where copy 0 or 1 of a sector begins, in bytes from the start of its run of pages. */
+function offsetOf(sector: number, copy: number): number {
+  const page = Math.floor(sector / PAGE_SECTORS);
+  return page * PAIR_BYTES + copy * PAGE_BYTES + (sector % PAGE_SECTORS) * SECTOR_BYTES;
 }

@@ -26,6 +26,7 @@ import { decodeSnapshot } from "../../log/format/snapshot.ts";
 import { DOUBT_SLOTS } from "../../log/log-reader.ts";
 import { compression, header } from "../../log/testing/log-harness.ts";
 import { FileTail } from "../../member/tail/file-tail.ts";
+import { basePath } from "../../member/tail/tail-base.ts";
 import { StandbyPool } from "../../member/successor/standby-pool.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { decodeState } from "../../replica/disk/local-state.ts";
@@ -355,7 +356,9 @@ describe("a backup store", () => {
 describe.each(["state", "tail"] as const)("a later %s", (format) => {
   function writeLaterFile(): string {
     reset();
-    const path = new LocalFolders(cluster.path("case/stale"))[format];
+    const folders = new LocalFolders(cluster.path("case/stale"));
+    const path = format === "tail" ? basePath(folders.tail) : folders.state;
+    if (format === "tail") mkdirSync(folders.tail);
     writeFileSync(path, laterVersion[format]());
     return path;
   }
@@ -442,8 +445,9 @@ const decoders: readonly (readonly [Format, number, (bytes: Buffer) => unknown])
     "tail",
     16,
     (bytes) => {
-      const folders = { tail: cluster.path("tail"), quarantine: "" };
-      writeFileSync(folders.tail, bytes);
+      const folders = new LocalFolders(cluster.path("flipped"));
+      mkdirSync(folders.tail, { recursive: true });
+      writeFileSync(basePath(folders.tail), bytes);
       return new FileTail(folders, 4096, { ...openSystem(), logger: new RecordingLogger() }).id();
     },
   ],

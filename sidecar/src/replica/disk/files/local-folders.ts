@@ -30,8 +30,10 @@ export class LocalFolders {
   readonly excluded: string;
   /** What a restore in place downloads before it stops the master. */
   readonly undo: string;
-  /** Acknowledged writes that the log may lack, with `barrier.waitFor: Standby`. */
+  /** The folder for acknowledged writes that the log may lack, with `barrier.waitFor: Standby`. */
   readonly tail: string;
+  /** The file in which version 0.4.0 and earlier keep those writes. */
+  readonly version1Tail: string;
   /** The files of `metamaster copy-volumes` (tools/copy/target-volume.ts). */
   readonly copy: string;
   /** This folder exists until that command has finished. Until then, no member may start. */
@@ -54,7 +56,8 @@ export class LocalFolders {
     this.syncSocket = `${this.root}/sync.sock`;
     this.excluded = `${this.root}/excluded`;
     this.undo = `${this.root}/undo`;
-    this.tail = `${this.root}/tail`;
+    this.tail = `${this.root}/tail-files`;
+    this.version1Tail = `${this.root}/tail`;
     this.copy = `${this.root}/copy`;
     this.unfinishedCopy = `${this.copy}/unfinished`;
   }

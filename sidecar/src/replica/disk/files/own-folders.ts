@@ -137,10 +137,12 @@ const MEMBER_NAMES: ReadonlySet<string> = new Set([
  */
 export async function removeMemberFiles(
   fs: FileSystem,
-  { root, tail, state }: LocalFolders,
+  { root, tail, version1Tail, state }: LocalFolders,
   { keepsTail }: { readonly keepsTail: boolean },
 ): Promise<void> {
-  const lastNames = keepsTail ? [basename(state)] : [basename(tail), basename(state)];
+  const lastNames = (keepsTail ? [state] : [tail, version1Tail, state]).map((path) =>
+    basename(path),
+  );
   const isTemporary = (name: string): boolean =>
     name.endsWith(".tmp") &&
     [...MEMBER_NAMES, ...lastNames].some((own) => name.startsWith(`${own}.`));

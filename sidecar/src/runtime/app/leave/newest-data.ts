@@ -152,7 +152,9 @@ async function quarantineLostTail(found: DiskAndLog, signal: AbortSignal): Promi
   await tailOf(found).quarantine(async (epoch) => {
     const slot = fileSet.claims[epoch];
     // No claim has followed the last epoch, so only its release can record a loss.
-    if (slot === undefined) return { ...last.header, slot: last.header.slot + 1 };
+    if (slot === undefined) {
+      return last.header.acceptedLoss && { ...last.header, slot: last.header.slot + 1 };
+    }
     const claim = await readUnlessDamaged(replica.reader, slot, signal);
     if (claim === "damaged") return { slot, wallTimeMs: last.header.wallTimeMs, acceptedLoss: {} };
     return claim?.header;

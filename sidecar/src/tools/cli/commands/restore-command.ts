@@ -192,7 +192,8 @@ async function checkTarget(
   const entries = (await fs.list(directory)).filter(({ name }) => !FRESH_VOLUME_ENTRIES.has(name));
   if (entries.length === 0) return;
 
-  if ((await fs.stat(new LocalFolders(directory).tail)) !== undefined) {
+  const { tail, version1Tail } = new LocalFolders(directory);
+  if (((await fs.stat(tail)) ?? (await fs.stat(version1Tail))) !== undefined) {
     throw targetNotEmptyError(
       directory,
       "it has a member's tail, which may hold acknowledged writes",
