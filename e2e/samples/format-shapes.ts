@@ -120,7 +120,11 @@ async function tailWithPiece(): Promise<Uint8Array> {
   const folder = mkdtempSync(join(tmpdir(), "metamaster-tail-"));
   const folders = new LocalFolders(folder);
   const random = { float: () => 0, bytes: (count: number) => Buffer.alloc(count, 7) };
-  const tail = new FileTail(folders, ENTRY_BODY_BYTES_MAX, { ...openSystem(), random, logger: silent });
+  const tail = new FileTail(folders, ENTRY_BODY_BYTES_MAX, {
+    ...openSystem(),
+    random,
+    logger: silent,
+  });
   try {
     await tail.prepare(1);
     // The first piece is too large for the journal, and so goes to the ring.
@@ -129,7 +133,9 @@ async function tailWithPiece(): Promise<Uint8Array> {
         kind: "wal",
         more: false,
         wallTimeMs: 3,
-        operations: [{ type: "append", file: "db/1.log", offset: 7, bytes: Buffer.alloc(size, "wal") }],
+        operations: [
+          { type: "append", file: "db/1.log", offset: 7, bytes: Buffer.alloc(size, "wal") },
+        ],
         sequences: [{ database: "db", first: "1", last: "2" }],
       });
       await tail.append(id, { number: index + 1, bytes }, 0);

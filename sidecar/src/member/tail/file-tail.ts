@@ -279,7 +279,8 @@ export class FileTail implements Tail {
         const end = await base.journal.read();
         if ("damage" in end) return;
         const writer = await TailWriter.resume(fs, base, end);
-        await writer.trim(logged).finally(() => writer.idle());
+        await writer.trim(logged);
+        await writer.idle();
       });
     });
   }
@@ -366,15 +367,19 @@ export class FileTail implements Tail {
     if (base === undefined) throw this.#error("TailDamaged", "is missing");
 
     const journal = base.journal.read();
-    const content = journal
-      .then(async (end) => {
+    const readPieces = async (): Promise<TailContent> => {
+      try {
+        const end = await journal;
         if ("damage" in end) throw this.#error("TailDamaged", `is damaged: ${end.damage}`);
         if (end.head.connection !== connection) return { last: 0, pieces: [] };
         const reader = new StreamReader(fs, base, end.head, Buffer.concat(end.rest));
         return { last: end.head.last, pieces: await reader.pieces(after, bytesMax) };
-      })
-      .finally(() => base.handle.close());
+      } finally {
+        await base.handle.close();
+      }
+    };
 
+    const content = readPieces();
     const forget = (): boolean => this.#reads.delete(read);
     const read: Read = { after, ended: content.then(forget, forget) };
     this.#reads.add(read);

@@ -68,7 +68,8 @@ describe("a tail of version 1", () => {
   });
 
   test("leaves out a torn write, uses either copy, and is damaged without both", async () => {
-    const [before, after] = [fileWith(5), fileWith(6)];
+    const before = fileWith(5);
+    const after = fileWith(6);
     const volume = withFile(after);
     const bytes = volume.disk.file(OLD).data.view();
     const outcomes = { torn: new Set(), one: new Set(), both: new Set() };
@@ -110,15 +111,16 @@ describe("a tail of version 1", () => {
   });
 });
 
-describe("an upgrade after a downgrade", () => {
-  async function downgraded(file: Buffer): Promise<{ volume: TailVolume; id: string | undefined }> {
-    const volume = new TailVolume();
-    const tail = await volume.prepared();
-    await tail.append("c", pieceOf("c", 1), 0);
-    const id = await tail.id();
-    return { volume: withFile(file, volume), id };
-  }
+/** Returns a volume with one piece in version 2, on which version 0.4.0 has then left `file`. */
+async function downgraded(file: Buffer): Promise<{ volume: TailVolume; id: string | undefined }> {
+  const volume = new TailVolume();
+  const tail = await volume.prepared();
+  await tail.append("c", pieceOf("c", 1), 0);
+  const id = await tail.id();
+  return { volume: withFile(file, volume), id };
+}
 
+describe("an upgrade after a downgrade", () => {
   test("uses the tail in which the earlier version has stored pieces", async () => {
     const { volume } = await downgraded(fileWith(2));
     const tail = volume.start();

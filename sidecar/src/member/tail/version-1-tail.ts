@@ -102,7 +102,10 @@ export class Version1Tail {
   read(connection: string, after: number, bytesMax: number): TailContent {
     const { last, pieces } = this.#readAll(connection, after);
     let cost = 0;
-    const end = pieces.findIndex((piece) => (cost += costOf(piece)) > bytesMax);
+    const end = pieces.findIndex((piece) => {
+      cost += costOf(piece);
+      return cost > bytesMax;
+    });
     return { last, pieces: end < 0 ? pieces : pieces.slice(0, Math.max(1, end)) };
   }
 

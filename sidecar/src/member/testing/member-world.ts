@@ -152,7 +152,12 @@ export class Machine {
     };
     const ofDisk = random.stream(`${this.self.nonce}/tail`);
     const fs = new SimulatedFileSystem(this.#tailDisk, this.process, ofDisk, INSTANT_DISK);
-    const tail = new FileTail(FOLDERS, TAIL_BYTES, { fs, clock: this.clock, random: ofDisk, logger });
+    const tail = new FileTail(FOLDERS, TAIL_BYTES, {
+      fs,
+      clock: this.clock,
+      random: ofDisk,
+      logger,
+    });
     const makeElection = (): LogElection =>
       new LogElection(
         { member: this.name, leaseMs: this.#world.leaseMs },

@@ -8,7 +8,7 @@ const AREA_SECTORS = 16;
 /** The size of each of the file's two identical halves. */
 export const HALF_BYTES = (2 * AREA_SECTORS + 17_064) * SECTOR_BYTES;
 
-/** Returns the bytes of a tail that version 0.4.0 has created, and has given these pieces of epoch 4. */
+/** Returns the bytes of a tail in which version 0.4.0 has stored these pieces of epoch 4. */
 export function version1File(id: string, connection: string, pieces: readonly Piece[]): Buffer {
   const file = Buffer.alloc(2 * HALF_BYTES);
   const put = (place: number, key: Uint8Array, stamp: number, payload: Uint8Array): void => {
