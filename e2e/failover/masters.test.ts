@@ -21,8 +21,8 @@ import { LinuxProcessTable } from "../../sidecar/src/runtime/pod/process-table.t
 import { Gate } from "../../sidecar/src/runtime/pod/gate.ts";
 import { DatabaseLockout } from "../../sidecar/src/runtime/pod/database-lockout.ts";
 import { lockHolders } from "../../sidecar/src/runtime/proc/lock-holders.ts";
-import type { Master } from "../../sidecar/src/member/master.ts";
-import { livingStatOf } from "../../sidecar/src/runtime/proc/processes.ts";
+import type { Master, MasterDeadlines } from "../../sidecar/src/member/master.ts";
+import { livingStatOf, parseStat } from "../../sidecar/src/runtime/proc/processes.ts";
 import { METAMASTER, POD_ENVIRONMENT } from "../cli/member-process.ts";
 import { until } from "../tools/wait.ts";
 import { lockHolder } from "./lock-holder.ts";
@@ -162,6 +162,16 @@ function expectGone(pids: readonly number[]): void {
   expect(held ? lockHolders([database]) : []).toEqual([]);
 }
 
+/** Returns deadlines that pause the master in `ms`. */
+function after(ms: number): MasterDeadlines {
+  const stopMs = clock.monotonicMs() + ms;
+  return { stopMs, deadMs: stopMs + 20_000 };
+}
+
+function isPaused(pid: number): boolean {
+  return parseStat(readFileSync(`/proc/${pid}/stat`, "latin1"))?.state === "T";
+}
+
 describe.each([
   ["child process", child],
   ["container", container],
@@ -172,7 +182,7 @@ describe.each([
     await master.exited();
     await master.kill(20_000);
     await master.stop(gracefully);
-    master.extend(clock.monotonicMs(), LONG_MS);
+    master.extend(after(LONG_MS));
     expect(await master.healthy(new AbortController().signal)).toMatchObject({ ok: false });
     expect(master.running).toBe(false);
   });
@@ -247,14 +257,18 @@ describe.each([
     expect(master.running).toBe(false);
   });
 
-  test("is killed with its children by the watchdog when its lease expires", async () => {
+  test("is paused with its children while its lease has expired, and can be killed then", async () => {
     const master = make("stubborn");
     await master.start(1, LONG_MS);
     const pids = await untilLocked();
-    // A watchdog may ignore a shorter lease, unless the previous lease was infinite.
-    master.extend(clock.monotonicMs(), Infinity);
-    master.extend(clock.monotonicMs(), 300);
-    await master.exited();
+    master.extend(after(300));
+    await until("it is paused", () => pids.every(isPaused));
+    master.extend(after(LONG_MS));
+    await until("it continues", () => !pids.some(isPaused));
+    expect(master.running).toBe(true);
+
+    master.extend(after(0));
+    await until("it is paused again", () => pids.every(isPaused));
     await master.kill(20_000);
     expectGone(pids);
   });
@@ -262,10 +276,10 @@ describe.each([
   test("keeps running when its lease is extended", async () => {
     const master = make("graceful");
     await master.start(1, 5000);
-    master.extend(clock.monotonicMs(), LONG_MS);
+    master.extend(after(LONG_MS));
     const pids = await untilLocked();
     await clock.sleep(5500);
-    expect([master.running, pids.every((pid) => isAlive(pid))]).toEqual([true, true]);
+    expect([master.running, pids.some(isPaused)]).toEqual([true, false]);
   });
 
   test("reports the result of its health check, or its error", async () => {

@@ -113,7 +113,7 @@ async function primaryIsCutOff(outage: Outage): Promise<void> {
   }
 }
 
-/** Both proofs fail in turn. The master ends in time, although the last answer is late. */
+/** Both proofs fail in turn. The master is paused in time, although the last answer is late. */
 async function bothAreAway(outage: Outage): Promise<void> {
   const { context, cluster, primary } = outage;
   const { scheduler } = context.environment;
@@ -139,10 +139,11 @@ async function bothAreAway(outage: Outage): Promise<void> {
   await context.until("a write has no answer", leaseMs, isLanded);
   scheduler.after(0.1 * leaseMs, () => (route.state = "open"));
   scheduler.after(0.2 * leaseMs, () => (route.state = "cut"));
-  // The rest of the 0.7 leases is for the kill.
-  const isOver = (): boolean => sinceWriteMs() > 0.7 * leaseMs || primary.master === undefined;
-  await context.until("the master ends", 2 * leaseMs, isOver);
-  if (primary.master !== undefined) {
+  // The rest of the 0.7 leases is for the pause.
+  const runs = (): boolean => primary.master?.isPaused === false;
+  const isOver = (): boolean => sinceWriteMs() > 0.7 * leaseMs || !runs();
+  await context.until("the master is paused", 2 * leaseMs, isOver);
+  if (runs()) {
     throw new Violation("MasterEndsInTime", `${primary.name} has no proof, and its master runs`);
   }
 }

@@ -6,6 +6,7 @@ import type { FileSystemTiming } from "./environment/sim-file-system.ts";
 import type { PeerFaults } from "./environment/sim-peer-network.ts";
 import type { OutageCell } from "./outage/outage-table.ts";
 import type { HandoverCell } from "./takeover/handover-table.ts";
+import type { PauseCell } from "./takeover/pause-table.ts";
 import type { StallCell } from "./takeover/stall-table.ts";
 import type { SharedOutageCell } from "./outage/shared-outage-table.ts";
 import type { SlowStoreCell } from "./slow-store/slow-store-table.ts";
@@ -188,6 +189,7 @@ export const scenarios = [
   "SlowStore",
   "Handover",
   "StalledStore",
+  "Pause",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -208,6 +210,8 @@ export interface Profile {
   readonly handover?: HandoverCell;
   /** Only in scenario `StalledStore`. */
   readonly stall?: StallCell;
+  /** Only in scenario `Pause`. */
+  readonly pause?: PauseCell;
   /** If set, the gate is `RoleAware`, and the master loads its state for so long at each start. */
   readonly roleAwareLoadMs?: number;
   /** The members that have the default gate in spite of `roleAwareLoadMs`. The scenario adds them. */

@@ -24,6 +24,8 @@ import { slowStoreCells } from "./slow-store/slow-store-table.ts";
 import { withSuccessor } from "./successor/successor-profile.ts";
 import { withHandover } from "./takeover/handover-scenario.ts";
 import { handoverCells } from "./takeover/handover-table.ts";
+import { withPause } from "./takeover/pause-scenario.ts";
+import { pauseCells } from "./takeover/pause-table.ts";
 import { withStall } from "./takeover/stall-scenario.ts";
 import { stallCells } from "./takeover/stall-table.ts";
 
@@ -109,6 +111,7 @@ function withCellOfSettings(plain: Profile, choice: Choice): Profile | undefined
   if (scenario === "SharedOutage") return withSharedOutage(plain, pick(sharedOutageCells), random);
   if (scenario === "Handover") return withHandover(plain, pick(handoverCells), random);
   if (scenario === "StalledStore") return withStall(plain, pick(stallCells), random);
+  if (scenario === "Pause") return withPause(plain, pick(pauseCells), random);
   if (scenario === "Compaction") return withCompactionCell(plain, pick(compactionCells), random);
   if (scenario === "SlowStore") return withSlowStoreCell(plain, pick(slowStoreCells), random);
   return undefined;

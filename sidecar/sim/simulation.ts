@@ -28,6 +28,7 @@ import { Scheduler } from "./environment/scheduler.ts";
 import { runSuccessorScenario } from "./successor/successor-scenario.ts";
 import { runSlowStoreScenario } from "./slow-store/slow-store-scenario.ts";
 import { runHandoverScenario } from "./takeover/handover-scenario.ts";
+import { runPauseScenario } from "./takeover/pause-scenario.ts";
 import { runStallScenario } from "./takeover/stall-scenario.ts";
 import { profileOfSeed, type SeedOptions } from "./seed-profile.ts";
 import { Trace } from "./trace.ts";
@@ -90,6 +91,7 @@ const scripts: Readonly<
   SlowStore: runSlowStoreScenario,
   Handover: runHandoverScenario,
   StalledStore: runStallScenario,
+  Pause: runPauseScenario,
 };
 
 /**

@@ -6,6 +6,7 @@ import { ForeignPrimary } from "../../src/member/election/foreign-primary.ts";
 import { LeaseClient } from "../../src/member/election/lease-client.ts";
 import { wallMsOf } from "../../src/member/election/lease-record.ts";
 import { DuplicateIdentityDetector } from "../../src/member/failures/duplicate-identity.ts";
+import { MasterClock } from "../../src/member/rules/master-clock.ts";
 import { StateStore } from "../../src/replica/disk/local-state.ts";
 import { withApiOutage } from "../api-outage-scenario.ts";
 import type { FaultWeights } from "../cluster/fault-kinds.ts";
@@ -57,6 +58,40 @@ export function leaseWithoutRenewal(): PlantedBug {
         },
       }),
   };
+}
+
+/** A paused master continues as soon as its primary learns that it has won the next slot. */
+export function continueOnOldEntry(): PlantedBug {
+  return {
+    scenario: "Pause",
+    values: ["Mute", "Ready", "Short", "None"],
+    writer: (writer, { clock }) => {
+      let answeredMs = writer.lastSentMs;
+      return overriding(writer, {
+        append: async (draft, signal) => {
+          const appended = await writer.append(draft, signal);
+          answeredMs = clock.monotonicMs();
+          return appended;
+        },
+        get lastSentMs() {
+          return answeredMs;
+        },
+      });
+    },
+  };
+}
+
+/** The time of a pause counts against the master. */
+export function judgePausedMaster(): PlantedBug {
+  return {
+    scenario: "Pause",
+    values: ["Away"],
+    install: () => patched(MasterClock.prototype, "monotonicMs", () => timeWithPauses),
+  };
+}
+
+function timeWithPauses(this: MasterClock): number {
+  return this.wallMs();
 }
 
 /** Leases are measured with the wall clock. */
@@ -175,7 +210,7 @@ export function claimAfterHalfLease(): PlantedBug {
   };
 }
 
-/** No watchdog kills the master. */
+/** No watchdog pauses the master. */
 export function noWatchdog(): PlantedBug {
   return {
     adjust: (profile) => onlyFaults(profile, { freezeSidecar: 1 }),

@@ -19,6 +19,8 @@ import {
 import {
   renewWithDeadMaster,
   leaseWithoutRenewal,
+  continueOnOldEntry,
+  judgePausedMaster,
   leaseByWallClock,
   ignoreSuspensions,
   ignoreForeignPrimary,
@@ -138,6 +140,8 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   compareOnlyWals,
   compareOnlyKnownWals,
   leaseWithoutRenewal,
+  continueOnOldEntry,
+  judgePausedMaster,
   leaseByWallClock,
   ignoreSuspensions,
   ignoreForeignPrimary,

@@ -214,7 +214,7 @@ export class Machine {
     return master instanceof RoleAwareMaster ? master : undefined;
   }
 
-  /** The watchdog may not have killed the master yet. */
+  /** The watchdog may not have paused the master yet. */
   get justThawed(): boolean {
     const { scheduler, profile } = this.#deps;
     const ms = profile.scenario === "Suspension" ? wakeFromSuspensionMs : wakeMs;

@@ -205,7 +205,7 @@ export class SimulatedMember {
     const { clock, profile } = this.#deps;
     const random = this.#deps.random.stream("proof");
     // Those scenarios compare the times of two starts.
-    const timed = ["Compaction", "SharedOutage", "Handover", "StalledStore"];
+    const timed = ["Compaction", "SharedOutage", "Handover", "StalledStore", "Pause"];
     const isSlow = random.chance(0.3) && !timed.includes(profile.scenario);
     const ms = isSlow ? 2 * profile.leaseMs * random.float() : 0;
     return async (signal) => {

@@ -19,6 +19,7 @@ const WITH_PRODUCTION_DEADLINES = [
   "SlowStore",
   "Handover",
   "StalledStore",
+  "Pause",
 ];
 
 interface Simulated {
@@ -95,7 +96,7 @@ function memberConfigOf(deps: Simulated): MemberConfig {
             pieces: { ...defaults.successor.pieces, bodyBytesMax: successor.tailBytes },
           },
   };
-  const timed = ["Compaction", "SharedOutage", "SlowStore", "Handover", "StalledStore"];
+  const timed = ["Compaction", "SharedOutage", "SlowStore", "Handover", "StalledStore", "Pause"];
   if (timed.includes(profile.scenario)) return common;
   if (profile.outage !== undefined) {
     const hasNoCheck = profile.outage.health === "None";

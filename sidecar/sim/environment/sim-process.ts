@@ -16,6 +16,7 @@ export class SimulatedProcess {
   readonly #scheduler: Scheduler;
   #alive = true;
   #frozen = false;
+  #paused = false;
   #deferred: (() => void)[] = [];
   #operationsLeft = Infinity;
   #onCrash: () => void = () => {};
@@ -41,7 +42,7 @@ export class SimulatedProcess {
 
   deliver(action: () => void): void {
     if (!this.#alive) return;
-    if (this.#frozen) this.#deferred.push(action);
+    if (this.#frozen || this.#paused) this.#deferred.push(action);
     else action();
   }
 
@@ -64,6 +65,25 @@ export class SimulatedProcess {
   thaw(): void {
     if (!this.#frozen) return;
     this.#frozen = false;
+    this.#deliverDeferred();
+  }
+
+  /** SIGSTOP has stopped it. That is independent of a freeze, which hits the whole machine. */
+  get paused(): boolean {
+    return this.#paused;
+  }
+
+  pause(): void {
+    this.#paused = true;
+  }
+
+  continue(): void {
+    if (!this.#paused) return;
+    this.#paused = false;
+    this.#deliverDeferred();
+  }
+
+  #deliverDeferred(): void {
     const deferred = this.#deferred;
     this.#deferred = [];
     for (const action of deferred) this.after(0, action);

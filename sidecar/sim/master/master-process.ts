@@ -95,6 +95,19 @@ export class MasterProcess {
     return this.#exit === undefined && this.hung === "no" && this.#deps.workload.opened;
   }
 
+  get isPaused(): boolean {
+    return this.#deps.process.paused;
+  }
+
+  /** SIGSTOP: it writes and answers nothing until `continue`. */
+  pause(): void {
+    this.#deps.process.pause();
+  }
+
+  continue(): void {
+    this.#deps.process.continue();
+  }
+
   get written(): number {
     return this.#deps.workload.written;
   }

@@ -1,5 +1,11 @@
 import { MetaMasterError } from "../../src/base/errors.ts";
-import type { Master, MasterExit, MasterUsage, StopOptions } from "../../src/member/master.ts";
+import type {
+  Master,
+  MasterDeadlines,
+  MasterExit,
+  MasterUsage,
+  StopOptions,
+} from "../../src/member/master.ts";
 import { roundingMs, type MachineClock } from "../environment/sim-clock.ts";
 import { never, type SimulatedProcess } from "../environment/sim-process.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
@@ -19,8 +25,8 @@ export interface ModelMasterDeps {
 }
 
 /**
- * The master as seen by its sidecar: a child process with a watchdog that kills it in time without
- * the sidecar's help.
+ * The master as seen by its sidecar: a child process with a watchdog that pauses it in time without
+ * the sidecar's help, and kills it if the sidecar dies.
  */
 export class ModelMaster implements Master {
   readonly ineligibleReason = undefined;
@@ -60,9 +66,9 @@ export class ModelMaster implements Master {
     await this.#after(1);
   }
 
-  extend(fromMs: number, leaseMs: number): void {
+  extend({ stopMs }: MasterDeadlines): void {
     if (!this.#deps.sidecar.alive || this.#master === undefined) return;
-    this.#deadlineMs = fromMs + leaseMs;
+    this.#deadlineMs = stopMs;
     this.#arm();
   }
 
@@ -74,7 +80,8 @@ export class ModelMaster implements Master {
     if (health === "None") return { ok: true, reason: "runs" };
     // With `OnSync`, the thread that would answer may be the one that waits in a sync.
     const isHeld = (): boolean => durability === "OnSync" && master.barriers > 0;
-    while ((master.hung === "deaf" || isHeld()) && !signal.aborted) await this.#after(100);
+    const isSilent = (): boolean => master.hung === "deaf" || master.isPaused || isHeld();
+    while (isSilent() && !signal.aborted) await this.#after(100);
     return master.healthy
       ? { ok: true, reason: "answers" }
       : { ok: false, reason: "does not answer" };
@@ -132,18 +139,24 @@ export class ModelMaster implements Master {
   }
 
   /**
-   * Like `timeout` in master/child-watchdog-script.ts, the timer stands still during a suspension.
+   * Lets the master run until the deadline. Like the `sleep` in master/child-watchdog-script.ts,
+   * the timer stands still during a suspension, until the sidecar wakes the watchdog.
    */
   #arm(): void {
     this.#timer?.cancel();
     const { machine, watchdog } = this.#deps;
+    if (this.#master?.isPaused === true) {
+      watchdog.deliver(() => {
+        if (machine.monotonicMs() < this.#deadlineMs) this.#master?.continue();
+      });
+    }
     if (this.#deadlineMs === Infinity) return;
     const endMs = machine.runningMs() + this.#deadlineMs - machine.monotonicMs();
     const wait = (): void => {
-      const leftMs = machine.virtualMs(endMs - machine.runningMs());
+      const leftMs = machine.virtualMs(Math.max(0, endMs - machine.runningMs()));
       this.#timer = watchdog.after(leftMs, () => {
         if (endMs - machine.runningMs() > roundingMs) wait();
-        else this.#master?.kill();
+        else if (machine.monotonicMs() + roundingMs >= this.#deadlineMs) this.#master?.pause();
       });
     };
     wait();

@@ -1,4 +1,4 @@
-import type { MasterExit, StopOptions } from "../../src/member/master.ts";
+import type { MasterDeadlines, MasterExit, StopOptions } from "../../src/member/master.ts";
 import type { Member } from "../../src/member/member.ts";
 import { never } from "../environment/sim-process.ts";
 import { ModelMaster, type ModelMasterDeps } from "./model-master.ts";
@@ -56,9 +56,9 @@ export class RoleAwareMaster extends ModelMaster {
     this.#deps.member()?.recordRoleRequest(true)();
   }
 
-  override extend(fromMs: number, leaseMs: number): void {
-    this.#deadlineMs = fromMs + leaseMs;
-    super.extend(fromMs, leaseMs);
+  override extend(deadlines: MasterDeadlines): void {
+    this.#deadlineMs = deadlines.stopMs;
+    super.extend(deadlines);
   }
 
   override exited(): Promise<MasterExit> {
@@ -89,7 +89,7 @@ export class RoleAwareMaster extends ModelMaster {
     member()?.recordRoleRequest(isLoading)();
 
     const { writable = false, epoch = 0 } = member()?.roles.state ?? {};
-    const opens = writable && !isLoading && !hasOpened;
+    const opens = writable && !isLoading && !hasOpened && nowMs < this.#deadlineMs;
     if (opens) {
       void super.start(epoch, this.#deadlineMs - nowMs);
       void super.exited().then((exit) => this.#end(run, exit));

@@ -1,7 +1,7 @@
 import { test } from "@jest/globals";
 import { simulate, type SimulationOptions } from "../simulation.ts";
 
-// `make sim` covers the other cells of both tables.
+// `make sim` covers the other cells of the tables.
 
 async function run(options: SimulationOptions): Promise<void> {
   const { violation, recent } = await simulate(options);
@@ -35,3 +35,14 @@ test.each(["Protected,Standby,During,Machine,Log", "Protected,Bucket,After,Crash
 
 test("a request that hangs as the primary crashes is no outage", () =>
   run({ seed: 1, scenario: "StalledStore", cell: ["OneRequest", "Crash", "Async", "Standby"] }));
+
+test.each([
+  "FrozenSidecar,Away,Long,Serving,OnReply,Standby,Lease",
+  "FrozenMachine,Away,Long,Starting,OnSync,None,Log",
+  "CutOff,Away,Long,Starting,OnReply,Bucket,Lease",
+  "Mute,Away,Short,Serving,OnSync,Standby,Log",
+  "Mute,Ready,Short,Serving,OnReply,None,Lease",
+  "FrozenSidecar,Ready,Short,Serving,OnReply,Standby,Log",
+])("a paused master continues unless another member has taken over (%s)", (cell) =>
+  run({ seed: 1, scenario: "Pause", cell: cell.split(",") }),
+);

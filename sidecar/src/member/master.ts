@@ -1,3 +1,4 @@
+import type { Deadlines } from "./election/deadlines.ts";
 import type { Health } from "./health.ts";
 
 /**
@@ -10,6 +11,9 @@ export type Placement =
   | { readonly place: "Inside" | "Unknown" }
   | { readonly place: "Outside"; readonly reason: string };
 
+/** When a master must be paused, and when it is killed if that fails. Both times are monotonic. */
+export type MasterDeadlines = Pick<Deadlines, "stopMs" | "deadMs">;
+
 /**
  * The user's process, which writes to RocksDB: a child process outside Kubernetes, a container next
  * to ours in a pod, a model in the simulator.
@@ -20,16 +24,16 @@ export interface Master {
    * Resolves once the master runs, which may be before it is healthy. Rejects with
    * `MasterStartFailed` or `WatchdogUnavailable`.
    *
-   * The watchdog kills the master after `leaseMs` unless `extend` is called first, even if the
-   * sidecar is frozen or dead. With Infinity, it kills the master only if the sidecar dies.
+   * The watchdog pauses the master after `leaseMs` unless `extend` is called first, even if the
+   * sidecar is frozen. It kills the master if the sidecar dies.
    */
   start(epoch: number, leaseMs: number): Promise<void>;
   /**
-   * Sets the time at which the watchdog kills a starting or running master to `fromMs` (monotonic)
-   * plus `leaseMs`. The last call wins, even with an earlier deadline. Called many times per
-   * second.
+   * Sets the deadlines of a starting or running master. The watchdog pauses it at `stopMs`, and
+   * lets it continue when a later call moves that time into the future. The last call wins, even
+   * with an earlier deadline. Called many times per second.
    */
-  extend(fromMs: number, leaseMs: number): void;
+  extend(deadlines: MasterDeadlines): void;
   /** Runs the configured health check once, like a `HealthProbe`. Never rejects. */
   healthy(signal: AbortSignal, ownMs?: () => number): Promise<Health>;
   /** Returns the master's CPU time and disk I/O so far. Unreadable counters are 0. Never throws. */
@@ -50,6 +54,7 @@ export interface Master {
   readonly outsideReason?: string | undefined;
   /** Resolves when the master has exited for any reason, or at once if it is not running. */
   exited(): Promise<MasterExit>;
+  /** It has been started and has not exited. It may be paused. */
   readonly running: boolean;
   /** Why a start would fail now, as far as this process knows. */
   readonly ineligibleReason: Error | undefined;

@@ -1,6 +1,7 @@
 import type { DiskCheck } from "./failures/disk-check.ts";
 import type { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
 import type { Halt } from "./rules/halt-reasons.ts";
+import type { MasterClock } from "./rules/master-clock.ts";
 import type { RepeatedFailures } from "./failures/repeated-failures.ts";
 import type { KnownTerms } from "./known-terms.ts";
 import type { MemberConfig } from "./member-config.ts";
@@ -23,6 +24,7 @@ export interface MemberContext {
   readonly config: MemberConfig;
   readonly deps: MemberDeps;
   readonly board: RoleBoard;
+  readonly masterClock: MasterClock;
   readonly identity: DuplicateIdentityDetector;
   readonly disk: DiskCheck;
   readonly terms: KnownTerms;

@@ -182,6 +182,8 @@ export interface MemberHooks {
   readonly confirmMasterMayServe?: ((signal: AbortSignal) => Promise<void>) | undefined;
   /** Returns whether someone else is stopping the master, as the kubelet does in a deleted pod. */
   readonly isMasterEvicted?: () => boolean;
+  /** Called with true when the master has been paused for a lease, and with false after a pause. */
+  readonly turnClientsAway?: (isTurnedAway: boolean) => void;
   /** Called and awaited before the master is stopped at the planned end of a term. */
   readonly masterStopping?: () => Promise<void>;
 }

@@ -215,16 +215,15 @@ describe("becoming primary", () => {
 });
 
 describe("losing leadership", () => {
-  test("a primary without a bucket stops its master before another one starts, and returns as a standby", async () => {
+  test("a primary without a bucket pauses its master before another one starts, and returns as a standby", async () => {
     await twoMembers();
     world.log.cutOff.add("a");
     await world.until(() => b.master.running);
-    expect(a.master.running).toBe(false);
-    expect(a.master.ends.length).toBeGreaterThan(0);
+    expect(a.master.isPaused).toBe(true);
     await world.until(() => b.role === "Primary");
     world.log.cutOff.delete("a");
     await world.until(() => a.role === "Standby");
-    expect(a.roles).toContain("Fencing");
+    expect(a.master.running).toBe(false);
     expect(a.member.status.fencedTotal).toBe(1);
   });
 

@@ -8,6 +8,7 @@ import { KnownTerms } from "./known-terms.ts";
 import type { MemberContext, MemberMemory } from "./member-context.ts";
 import type { MemberEnd } from "./member-end.ts";
 import { stopped, type Next } from "./roles/next-role.ts";
+import { MasterClock } from "./rules/master-clock.ts";
 import { assertRoleChange } from "./rules/role-changes.ts";
 import { Stopwatch } from "./rules/stopwatch.ts";
 import type { Barrier } from "./term/barrier.ts";
@@ -56,6 +57,8 @@ import { UndoRequests, type UndoResult } from "./undo/undo-requests.ts";
  * the current term, which is this member's time as primary in one epoch.
  */
 export class Member {
+  /** Stands still while the master is paused. Whatever judges the master must use this clock. */
+  readonly masterClock: MasterClock;
   readonly #config: MemberConfig;
   readonly #deps: MemberDeps;
   readonly #board: RoleBoard;
@@ -81,6 +84,7 @@ export class Member {
       assertRoleChange(from, to, this.#memory.term?.facts),
     );
     this.#board = board;
+    this.masterClock = new MasterClock(clock);
 
     this.#link = new PrimaryLink(config, deps);
     this.#disk = new DiskCheck(clock, config.diskCheckMs);
@@ -228,9 +232,9 @@ export class Member {
   }
 
   /**
-   * Resolves when everything that the master wrote before the call is durable. Rejects with
-   * `NotPrimary` if this member is not the primary or can't prove it. It also rejects with
-   * `BarrierFailed` or `WritesUnprotected`, or with the reason if the term ends first.
+   * Resolves when everything that the master wrote before the call is durable, and this member
+   * leads. Rejects with `NotPrimary` if it is not the primary. It also rejects with `BarrierFailed`
+   * or `WritesUnprotected`, or with the reason if the term ends first.
    */
   async barrier(signal: AbortSignal, caller: BarrierCaller = "Call"): Promise<Barrier> {
     return await this.#writingTerm().barrier(signal, caller);
@@ -263,23 +267,27 @@ export class Member {
 
   /**
    * Returns whether the master may be blocked by an unavailable bucket, or was blocked by a slow
-   * barrier since `sinceMs` (monotonic). False without a term. See `Term.isHeld`.
+   * barrier or a pause since `sinceMs` (of `masterClock`). False without a term. See
+   * `Term.isHeld`.
    */
   isHeld(sinceMs: number): boolean {
     return this.#memory.term?.isHeld(sinceMs) === true;
   }
 
   /**
-   * Returns when the master last passed a health check that barriers had delayed (monotonic), or
-   * -Infinity if that has not happened in the current term.
+   * Returns when the master last passed a health check that barriers had delayed (by
+   * `masterClock`), or -Infinity if that has not happened in the current term.
    */
   get lateAnswerMs(): number {
     return this.#memory.term?.lateAnswerMs ?? -Infinity;
   }
 
-  /** Starts a stopwatch that leaves out the time in which the master waits for barriers. */
+  /**
+   * Starts a stopwatch that leaves out the time in which the master is paused or waits for
+   * barriers.
+   */
   stopwatch(): Stopwatch {
-    return new Stopwatch(this.#deps.clock, this.#memory.term);
+    return new Stopwatch(this.masterClock, this.#memory.term);
   }
 
   /**
@@ -483,6 +491,7 @@ export class Member {
 
     return {
       ...this.#shared,
+      masterClock: this.masterClock,
       identity: new DuplicateIdentityDetector({ member, nonce }, earlier, clock.wallMs()),
       disk: this.#disk,
       failures: this.#failures,

@@ -132,6 +132,13 @@ export const memberErrorCodes = {
     remedy:
       "If clients send long pipelines of writes, use `durability: OnReply`, which needs one barrier for a whole pipeline. After ten minutes without an answer, the master counts as hung.",
   },
+  MasterPaused: {
+    kind: "transient",
+    meaning:
+      "The primary can't prove that no other member has taken over, so its master is paused until it can.",
+    remedy:
+      "The master continues by itself once the primary renews its leadership. If the pause lasts, check this member's connection to the bucket.",
+  },
   MasterStartFailed: {
     kind: "invalid",
     meaning: "The master could not be started.",

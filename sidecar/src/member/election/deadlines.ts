@@ -1,19 +1,19 @@
 /**
- * The times at which a primary must renew its leadership, and at which its master is killed.
+ * The times at which a primary must renew its leadership, and at which its master is paused.
  *
  * A primary leads because it has a "proof": a write to the Lease or to the log that is known to
  * have succeeded. Time counts from when the last such write was SENT, which is before any other
  * member could read it. Either proof is enough, because a standby waits for both to expire.
  *
- *     sent              2/3 of the lease        5/6             the whole lease
- *      |-- leads, renews --|-- the member kills --|-- margin --|-- another member may claim
- *                        stopMs                 deadMs
+ *     sent              2/3 of the lease            5/6          the whole lease
+ *      |-- leads, renews --|-- the watchdog pauses --|-- margin --|-- another member may claim
+ *                        stopMs                     deadMs
  *
- * - At `stopMs` barriers fail and `hold-replies` lets no reply pass. The loop in leadership.ts ends
- *   the term, and member/roles/fencing.ts kills the master.
- * - By `deadMs` a watchdog kills it, in case this process is frozen or dead: pod/watchdog.ts in a
- *   pod, master/child-watchdog.ts elsewhere. The margin is for the kill, and for clocks that run at
- *   different speeds.
+ * - At `stopMs` barriers begin to wait, `hold-replies` lets no reply pass, and a watchdog pauses the
+ *   master: pod/watchdog.ts in a pod, master/child-watchdog.ts elsewhere. The primary keeps trying
+ *   to renew, and its master continues once `stopMs` is in the future again.
+ * - At `deadMs` the sidecar kills the master if the watchdog has failed to pause it. The margin is
+ *   for that kill, and for clocks that run at different speeds.
  *
  * While the log may name a successor, the primary also needs a grant: the successor's answer to a
  * ping. The same picture holds for it, with `failover.detection` in place of the lease.
@@ -22,10 +22,11 @@
  * restart of a failed master, exceeds its time limit (rules/term-phases.ts). All times are
  * monotonic ms of this process.
  *
- * A master is stopped before its deadline in these cases:
+ * A deadline alone never ends a term. A master is stopped for good in these cases:
  *
  * - Another member has claimed, the cluster is gone, or shipping can't continue (the calls of `lose`
  *   in term/term.ts).
+ * - Its deadline passes after a phase has exceeded its time limit (term/term.ts).
  * - It fails its health checks (term/master-supervisor.ts).
  * - Its disk is damaged, or a switchover or a stop is requested (member/roles/primary.ts).
  * - The member enters Syncing or Halted, or finds the master of an earlier run
@@ -35,9 +36,9 @@
 export interface Deadlines {
   /** The time from which the watchdog counts. */
   readonly fromMs: number;
-  /** When the primary stops acknowledging writes and kills its master. */
+  /** When the primary stops acknowledging writes, and the watchdog pauses its master. */
   readonly stopMs: number;
-  /** When the watchdog kills the master. */
+  /** When the sidecar kills a master that the watchdog has not paused. */
   readonly deadMs: number;
   /** When the next renewal of the Lease is due. Infinity without a Lease. */
   readonly renewLeaseMs: number;

@@ -1,6 +1,6 @@
 import type { EntryHeader, Namespace, ReadEntry } from "../../log/format/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
-import type { Grant } from "./deadlines.ts";
+import type { Deadlines, Grant } from "./deadlines.ts";
 import type { Notify } from "../../base/concurrency/notify.ts";
 
 /** Why this member may claim, and how long the parts of the failover before the claim took. */
@@ -126,9 +126,9 @@ export interface Election {
    */
   giveUpLease(): void;
   /**
-   * Renews this primary's leadership while `mayRenew()` is true. Resolves when leadership is lost
-   * or `signal` aborts. After `giveUpLease`, it also waits until the lease is given up. Never
-   * rejects.
+   * Renews this primary's leadership while `mayRenew()` is true. Resolves when the primary is
+   * fenced or `signal` aborts, but not when a deadline passes. After `giveUpLease`, it also waits
+   * until the lease is given up. Never rejects.
    */
   lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd>;
 }
@@ -144,12 +144,12 @@ export interface LeadershipTerm {
   readonly grant?: () => Grant | undefined;
   /** Returns whether the log names tails, so that it may lack acknowledged writes. */
   readonly hasTails?: () => boolean;
-  /** Receives the current deadlines, which deadlines.ts explains. */
-  readonly onDeadlines: (fromMs: number, stopMs: number, deadMs: number) => void;
+  /** Receives the current deadlines whenever they may have changed, and when `stopMs` passes. */
+  readonly onDeadlines: (deadlines: Pick<Deadlines, "stopMs" | "deadMs">) => void;
 }
 
-/** Why a primary no longer leads. */
+/** Why a primary's leadership is over for good. `NoLease` means that it could not even begin. */
 export type LeadershipEnd = {
-  readonly reason: "Fenced" | "LeaseLost" | "GrantExpired" | "Stopped";
+  readonly reason: "Fenced" | "NoLease" | "Stopped";
   readonly cause?: unknown;
 };

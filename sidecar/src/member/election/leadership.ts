@@ -3,7 +3,7 @@ import { type Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { isKind, messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Draft } from "../../log/log-types.ts";
-import { deadlinesOf, stopAfterMs, type Deadlines } from "./deadlines.ts";
+import { deadlinesOf, type Deadlines } from "./deadlines.ts";
 import type { LeadershipEnd, LeadershipTerm } from "./election.ts";
 import { idleHeartbeatLeases } from "./foreign-primary.ts";
 import type { HeldLease } from "./held-lease.ts";
@@ -37,6 +37,10 @@ export interface LeadershipDeps {
 /**
  * Keeps a member primary for one term. It renews the Lease, appends heartbeats to the log, and
  * reports the resulting deadlines to the term (see deadlines.ts).
+ *
+ * A primary whose deadline has passed keeps appending heartbeats, but leaves the Lease alone until
+ * it leads again. Another member may have claimed in the meantime, and only the log is sure to show
+ * that.
  */
 export class Leadership {
   readonly #config: LeadershipConfig;
@@ -46,7 +50,8 @@ export class Leadership {
    * while that work runs.
    */
   readonly #notBeforeMs = { heartbeat: -Infinity, check: -Infinity };
-  #heartbeatError: unknown;
+  /** When the last renewal of the Lease that counts was sent. */
+  #leaseSentMs: number | undefined;
   /**
    * The Lease's `sinceMs` at the claim or the last heartbeat. If it differs now, the log may not
    * show yet that the Lease is held again.
@@ -57,6 +62,7 @@ export class Leadership {
     this.#config = config;
     this.#deps = deps;
     this.#loggedSinceMs = deps.lease?.sinceMs;
+    this.#leaseSentMs = deps.lease?.renewedMs;
   }
 
   /**
@@ -65,14 +71,14 @@ export class Leadership {
    * succeed.
    */
   updateDeadlines(): void {
-    this.#extend(this.#deadlines());
+    this.#deps.term.onDeadlines(this.#takeDeadlines());
     this.#deps.wake.notify();
   }
 
   /**
    * Renews leadership while `term.mayRenew()` is true, reports its deadlines, and checks an idle
-   * log for another member's claim. Resolves with the reason when the primary is fenced, its
-   * `stopMs` passes or the signal aborts. Never rejects.
+   * log for another member's claim. Resolves with the reason when the primary is fenced or the
+   * signal aborts. Never rejects.
    */
   async run(): Promise<LeadershipEnd> {
     const { clock, term, signal, wake } = this.#deps;
@@ -83,51 +89,40 @@ export class Leadership {
       if (writer.fenced !== undefined) return { reason: "Fenced", cause: writer.fenced };
 
       const nowMs = clock.monotonicMs();
-      const mayRenew = term.mayRenew();
-      const deadlines = this.#deadlines();
-      if (nowMs >= deadlines.stopMs) return this.#whyExpired(nowMs);
-
-      this.#extend(deadlines);
-      if (mayRenew) this.#renew(deadlines, nowMs);
+      const deadlines = this.#takeDeadlines();
+      term.onDeadlines(deadlines);
+      if (term.mayRenew()) this.#renew(deadlines, nowMs);
       if (nowMs >= this.#checkDueMs()) void this.#checkIdleLog(nowMs);
       await sleepOrNotified(clock, this.#waitMs(deadlines, nowMs), { notify: wake, since }, signal);
     }
   }
 
   /**
-   * Returns why leadership has run out, with the error that probably caused it: `GrantExpired` if
-   * the successor's last answer to a ping is too old, and otherwise `LeaseLost`.
+   * Takes note of a new renewal of the Lease, and returns the current deadlines. The renewal counts
+   * only if it was sent while this member led, which a stall of this process may have prevented.
    */
-  #whyExpired(nowMs: number): LeadershipEnd {
-    const { term, lease } = this.#deps;
-    const { writer } = term;
-    const logError = this.#heartbeatError ?? writer.lastError;
-    const grant = term.grant?.();
-    if (grant !== undefined && nowMs >= grant.sentMs + stopAfterMs(grant.detectionMs)) {
-      return { reason: "GrantExpired", cause: writer.lastError };
+  #takeDeadlines(): Deadlines {
+    const { lease } = this.#deps;
+    if (lease !== undefined && lease.renewedMs < this.#deadlines().stopMs) {
+      this.#leaseSentMs = lease.renewedMs;
     }
-    return { reason: "LeaseLost", cause: logError ?? lease?.lastError ?? lease?.lost };
+    return this.#deadlines();
   }
 
   /** Computes the deadlines from the last renewal, the last entry and the successor's grant. */
   #deadlines(): Deadlines {
-    const { term, lease } = this.#deps;
+    const { term } = this.#deps;
     return deadlinesOf(this.#config.leaseMs, {
-      leaseSentMs: lease?.renewedMs,
+      leaseSentMs: this.#leaseSentMs,
       logSentMs: term.writer.lastSentMs,
       grant: term.grant?.(),
     });
   }
 
-  /** Reports the deadlines to the term, which enforces them. */
-  #extend({ fromMs, stopMs, deadMs }: Deadlines): void {
-    this.#deps.term.onDeadlines(fromMs, stopMs, deadMs);
-  }
-
   /** Starts a renewal of the Lease and a heartbeat in the background, each only if it is due. */
-  #renew({ heartbeatMs }: Deadlines, nowMs: number): void {
+  #renew({ heartbeatMs, stopMs }: Deadlines, nowMs: number): void {
     const { lease } = this.#deps;
-    if (lease !== undefined && nowMs >= lease.dueMs) lease.renew();
+    if (lease !== undefined && nowMs >= lease.dueMs && nowMs < stopMs) lease.renew();
     // A heartbeat is also due once the Lease is held again. An earlier entry, even one that is not
     // sent yet, may say that the Lease has run out. If that stayed the last entry, an old copy of
     // the Lease would look current.
@@ -140,7 +135,7 @@ export class Leadership {
 
   /** Returns how long the loop may sleep until the next renewal, check or deadline. */
   #waitMs({ renewLeaseMs, heartbeatMs, stopMs }: Deadlines, nowMs: number): number {
-    const isOverdue = nowMs >= Math.min(renewLeaseMs, heartbeatMs);
+    const isOverdue = nowMs >= Math.min(renewLeaseMs, heartbeatMs, stopMs);
     const times = [
       isOverdue ? nowMs + this.#config.leaseMs * pollOfLease : Infinity,
       this.#deps.lease?.dueMs ?? Infinity,
@@ -214,8 +209,8 @@ export class Leadership {
   }
 
   /**
-   * Appends a heartbeat to the log. Never rejects: it remembers and logs a failure, which later
-   * shows as a fenced writer or as a lease that runs out.
+   * Appends a heartbeat to the log. Never rejects: it logs a failure, which later shows as a fenced
+   * writer or as a lease that runs out.
    */
   async #appendHeartbeat(): Promise<void> {
     const { term, signal, logger, lease } = this.#deps;
@@ -223,9 +218,7 @@ export class Leadership {
     try {
       await term.writer.append(heartbeat, signal);
       this.#loggedSinceMs = sinceMs;
-      this.#heartbeatError = undefined;
     } catch (error) {
-      this.#heartbeatError = error;
       if (!signal.aborted && !isKind(error, "fenced")) {
         logger.warn({ err: error }, `Can't write a heartbeat: ${messageOf(error)}`);
       }

@@ -87,7 +87,7 @@ describe("the Lease", () => {
 
     a.mayRenew = false;
     await world.until(() => !a.leads, world.leaseMs);
-    expect(a.ended?.reason).toBe("LeaseLost");
+    expect(a.ended).toBeUndefined();
     world.close();
   });
 
@@ -264,7 +264,7 @@ describe("a primary without its Lease", () => {
     world.close();
   });
 
-  test.each(outages)("reports it, and stops without the bucket if %s", async (_name, fault) => {
+  test.each(outages)("reports it, and pauses without the bucket if %s", async (_name, fault) => {
     const { world, a } = await led();
     fault(world, true);
     await world.pass(3 * world.leaseMs);
@@ -281,7 +281,28 @@ describe("a primary without its Lease", () => {
     ]);
     world.log.cutOff.add("a");
     await world.until(() => !a.leads, (world.leaseMs * 2) / 3);
-    expect(a.ended?.reason).toBe("LeaseLost");
+    expect(a.ended).toBeUndefined();
+    world.close();
+  });
+
+  test.each(edits)("leaves the Lease alone while it is paused if %s", async (_name, edit) => {
+    const world = new LeaseWorld();
+    const a = world.contender("a");
+    a.stand();
+    await world.until(() => a.leads);
+    a.cutOff(true);
+    await world.until(() => !a.leads);
+    await world.pass(world.leaseMs);
+
+    edit(world, true);
+    const { stored } = world.server;
+    world.cutOffApi("a", false);
+    await world.pass(3 * world.leaseMs);
+    expect([a.leads, world.server.stored]).toEqual([false, stored]);
+
+    a.cutOff(false);
+    await world.pass(3 * world.leaseMs);
+    expect([a.leads, a.election.isWithoutLease]).toEqual([true, false]);
     world.close();
   });
 
@@ -389,7 +410,7 @@ describe("a primary without its Lease", () => {
       lead({ ...term, writer: overriding(term.writer, { lastSentMs: 0 }) }, signal);
     a.stand();
     await world.until(() => a.ended !== undefined, world.leaseMs / 2);
-    expect([a.ended?.reason, a.provenUntilMs]).toEqual(["LeaseLost", undefined]);
+    expect([a.ended?.reason, a.provenUntilMs]).toEqual(["NoLease", undefined]);
     world.close();
   });
 });

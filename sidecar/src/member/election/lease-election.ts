@@ -207,9 +207,9 @@ export class LeaseElection implements Election {
 
   /**
    * Takes over the candidate's Lease, and renews leadership while `term.mayRenew()` is true.
-   * Resolves with the reason when leadership is lost or `signal` aborts. That is `LeaseLost` at
-   * once if no Lease was won before the last entry was sent. After `giveUpLease`, it also waits for
-   * that attempt to finish.
+   * Resolves with the reason when the primary is fenced or `signal` aborts. It is `NoLease` at once
+   * if no Lease was won before the last entry was sent. After `giveUpLease`, it also waits for that
+   * attempt to finish.
    */
   async lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd> {
     const hold = this.#holdFor(term.writer.lastSentMs);
@@ -217,7 +217,7 @@ export class LeaseElection implements Election {
     this.#candidate = undefined;
     if (hold === undefined) {
       won?.hold.close();
-      return { reason: "LeaseLost" };
+      return { reason: "NoLease" };
     }
 
     hold.markClaimed();

@@ -44,15 +44,17 @@ async function withSuccessor() {
   return { world, contender };
 }
 
-test("a grant shortens the deadlines at once, and without the next one the term ends", async () => {
+test("a grant shortens the deadlines at once, and without the next one the leader pauses", async () => {
   const { world, contender } = await withSuccessor();
   const grantedMs = world.nowMs;
   await world.pass(100);
   contender.appended(0);
   await world.until(() => !contender.leads);
-  expect(contender.ended?.reason).toBe("GrantExpired");
+  expect(contender.ended).toBeUndefined();
   expect(world.nowMs).toBeLessThan(grantedMs + 250);
   expect(contender.deadMs).toBeCloseTo(grantedMs + 250);
+  contender.granted(300);
+  expect(contender.leads).toBe(true);
   world.close();
 });
 

@@ -36,7 +36,7 @@ export interface LogElectionDeps {
 /**
  * Election through the log alone. Each entry renews the primary's lease, and a standby may claim
  * once the log has been quiet for a whole lease. It needs only the bucket's create-if-absent. A
- * primary that can't reach the bucket can't know whether it was replaced, so it stops its master.
+ * primary that can't reach the bucket can't know whether it was replaced, so its master is paused.
  */
 export class LogElection implements Election {
   readonly #config: LogElectionConfig;
@@ -156,7 +156,7 @@ export class LogElection implements Election {
 
   /**
    * Renews leadership with heartbeats while `term.mayRenew()` is true. Resolves with the reason
-   * when leadership is lost or `signal` aborts.
+   * when the primary is fenced or `signal` aborts.
    */
   async lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd> {
     const deps = { ...this.#deps, term, signal, lease: undefined, wake: new Notify() };

@@ -430,6 +430,10 @@ describe("a claim", () => {
     expect(b.member.roles.state.writable).toBe(true);
     expect([b.shipper?.masterStarts, announced]).toEqual([1, 1]);
     world.log.cutOff.add("b");
+    await world.until(() => b.master.isPaused);
+    expect(b.member.roles.state.writable).toBe(true);
+    world.log.write("claim", { member: "x", nonce: "x" }, 3);
+    world.log.cutOff.delete("b");
     await world.until(() => !b.master.running);
     expect(b.member.roles.state.writable).toBe(false);
   });

@@ -52,6 +52,7 @@ test.each(objections)("%j counts after the wait, not before it", async (change, 
     const primary = {
       signal,
       facts: before,
+      untilLeads: async () => undefined,
       ship: async () => {
         await Promise.resolve();
         primary.facts = after;

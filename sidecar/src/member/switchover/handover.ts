@@ -176,8 +176,8 @@ export async function stopAndRelease(context: HandoverDeps, handover: Handover):
 
 /**
  * Moves the term to the phase Stopping, stops the master, and records its exit in the status. A
- * hung master gets only a short grace period, and a forced stop or the loss of leadership kills it
- * at once. Rejects with `MasterWillNotDie`.
+ * hung master gets only a short grace period, and a forced stop, a pause or the end of the term
+ * kills it at once. Rejects with `MasterWillNotDie`.
  */
 export async function stopMaster(
   context: HandoverDeps,
@@ -191,7 +191,7 @@ export async function stopMaster(
 
   const isHung = term.isMasterFailing || deps.hooks?.isMasterHung?.() === true;
   const hungGraceMs = isHung ? FAILED_GRACE_MS : Infinity;
-  const stopNow = new Scope(forceStop, term.signal);
+  const stopNow = new Scope(forceStop, term.signal, term.pauseSignal);
   try {
     await deps.hooks?.masterStopping?.();
     status.masterExit = await deps.master.stop({

@@ -155,7 +155,8 @@ describe.each([
     const stoppedMs = old.master.ends[0]?.atMs;
     if (isRefused) expect(stoppedMs).toBeUndefined();
     else expect(old.clock.monotonicMs() - (stoppedMs ?? 0)).toBeLessThan(fault.outageMs);
-    expect([successor.machine.master.running, world.rows]).toEqual([false, ["row"]]);
+    const { running, isPaused } = successor.machine.master;
+    expect([running && !isPaused, world.rows]).toEqual([false, ["row"]]);
   });
 });
 

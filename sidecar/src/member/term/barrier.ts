@@ -2,7 +2,12 @@ import { exponentialBackoff } from "../../base/concurrency/backoff.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { ShippedCut } from "../../replica/ship/ship-types.ts";
-import { barrierRefusal, type BarrierCaller, type PrimaryFacts } from "../rules/acknowledgement.ts";
+import {
+  barrierRefusal,
+  leads,
+  type BarrierCaller,
+  type PrimaryFacts,
+} from "../rules/acknowledgement.ts";
 
 /** The result of a successful barrier. */
 export interface Barrier {
@@ -24,6 +29,8 @@ export interface Primary {
    * files are damaged or the master has lost durable writes.
    */
   ship(signal: AbortSignal): Promise<ShippedCut>;
+  /** Resolves once this member leads. Rejects with the signal's reason. */
+  untilLeads(signal: AbortSignal): Promise<void>;
   /** See `MemberHooks.findUnprotected`. */
   findUnprotected?(
     caller: BarrierCaller,
@@ -33,9 +40,9 @@ export interface Primary {
 }
 
 /**
- * Waits until everything that the master wrote before the call is durable, and then checks that
- * this primary may still acknowledge it (rule 19 in docs/protocol.md). Rejects with `NotPrimary`,
- * `BarrierFailed`, `WritesUnprotected`, or the reason for the end of the term.
+ * Waits until everything that the master wrote before the call is durable and this primary leads,
+ * and then checks that it may acknowledge the writes (rule 19 in docs/protocol.md). Rejects with
+ * `NotPrimary`, `BarrierFailed`, `WritesUnprotected`, or the reason for the end of the term.
  */
 export async function barrier(
   primary: Primary,
@@ -46,8 +53,9 @@ export async function barrier(
   try {
     const shipped = await primary.ship(wait.signal);
     const unprotected = await primary.findUnprotected?.(caller, shipped, wait.signal);
-    // Check only after the wait, during which leadership may expire, or be renewed by the new
+    // Check only after the waits, during which leadership may expire, or be renewed by the new
     // entry.
+    if (!leads(primary.facts)) await primary.untilLeads(wait.signal);
     const refusal = barrierRefusal(primary.facts, caller, { absent: shipped.absent, unprotected });
     if (refusal !== undefined) throw refusal;
     return { position: shipped.position, waitedMs: shipped.waitedMs };

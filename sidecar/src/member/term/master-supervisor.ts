@@ -6,7 +6,8 @@
  *
  * The supervisor also keeps the term alive: leadership is renewed only for a limited time after
  * each call of `Term.enter` (rule 6). Time in which the master waits for barriers is not held
- * against it, because a restart would not help (see rules/stopwatch.ts).
+ * against it, because a restart would not help (see rules/stopwatch.ts). Neither is a pause, so the
+ * supervisor judges the master by the term's clock (rules/master-clock.ts).
  */
 import type { Failure } from "../../../../api/src/failure-causes.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
@@ -19,6 +20,7 @@ import type { MasterExit } from "../master.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { RoleBoard } from "../role-board.ts";
+import { leads } from "../rules/acknowledgement.ts";
 import {
   afterMasterFailure,
   FAILED_GRACE_MS,
@@ -92,7 +94,7 @@ type Unhealthy = Pick<RunEnd, "isOfDisk"> & { readonly failure: CheckFailure };
 
 /** The failed runs of the master in one term. */
 interface FailedRuns {
-  /** When the master first failed since it last recovered, monotonic. */
+  /** When the master first failed since it last recovered, by the term's clock. */
   sinceMs: number | undefined;
   /** How the master last exited by itself, unless a later run has been healthy. */
   lastExit: Failure | undefined;
@@ -108,7 +110,7 @@ type RunFacts = Omit<FailureFacts, "isOnProbation" | "hasFailedElsewhere">;
 /** The health checks that a serving master has failed in a row. */
 interface FailedChecks {
   count: number;
-  /** When the first of them began, monotonic. */
+  /** When the first of them began, by the term's clock. */
   sinceMs: number;
   /** See `watchWriteStall`. */
   isBusy: (() => boolean) | undefined;
@@ -169,7 +171,7 @@ export class MasterSupervisor {
       replication.suspectDamage(run.failure.reason);
       hasServed ||= run.healthyForMs > 0;
 
-      const { failure, facts } = this.#recordFailedRun(failedRuns, run);
+      const { failure, facts } = this.#recordFailedRun(term, failedRuns, run);
       const stepDownFailure = this.#failureToStepDownWith(term, failure, facts);
       if (stepDownFailure !== undefined) return term.fail(stepDownFailure);
 
@@ -209,7 +211,8 @@ export class MasterSupervisor {
    * rejects.
    *
    * Does nothing if there is no health check, the master is still starting, the disk rejects writes
-   * or hangs, or `stop.grace` is short anyway. A check that barriers have delayed doesn't count.
+   * or hangs, or `stop.grace` is short anyway. A check that barriers or a pause have delayed
+   * doesn't count.
    */
   async checkBeforeStop(term: Term): Promise<void> {
     const { deps, config, status, disk, forceStop } = this.#deps;
@@ -219,11 +222,11 @@ export class MasterSupervisor {
     // A master on a failing disk gets no long grace anyway.
     if (hasNoCheck || isStarting || isShort || (disk.fault?.kind ?? "Low") !== "Low") return;
 
-    const scope = new Scope(term.signal, forceStop);
+    const scope = new Scope(term.signal, term.pauseSignal, forceStop);
     try {
       for (let checks = 0; checks < HUNG_CHECKS && !term.isMasterFailing; checks++) {
-        const beforeMs = deps.clock.monotonicMs();
-        const stopwatch = new Stopwatch(deps.clock, term);
+        const beforeMs = term.clock.monotonicMs();
+        const stopwatch = new Stopwatch(term.clock, term);
         if (!deps.master.running || (await this.#check(term, scope.signal)) === undefined) return;
         // A master that refuses at once may already be shutting down.
         if (stopwatch.elapsedMs < timeoutMs / 2) return;
@@ -241,11 +244,12 @@ export class MasterSupervisor {
    * cleared too. Returns the most telling failure, and the facts for deciding on a restart.
    */
   #recordFailedRun(
+    term: Term,
     failedRuns: FailedRuns,
     run: RunEnd,
   ): { readonly failure: Failure; readonly facts: RunFacts } {
     const { config, deps, status, failedTerms } = this.#deps;
-    const nowMs = deps.clock.monotonicMs();
+    const nowMs = term.clock.monotonicMs();
     const { restartGraceMs } = config.failover;
     const hadRecovered = hasRecovered(run.healthyForMs, status.lastStartMs ?? 0, config);
     if (hadRecovered) failedRuns.sinceMs = undefined;
@@ -314,8 +318,9 @@ export class MasterSupervisor {
     signal: AbortSignal,
   ): Promise<RunEnd | undefined> {
     const { board, deps, config, status } = this.#deps;
-    const { clock, master } = deps;
+    const { master } = deps;
     const { term } = supervised;
+    const { clock } = term;
     const isRoleAware = config.gate === "RoleAware";
 
     term.enter("Starting");
@@ -326,7 +331,7 @@ export class MasterSupervisor {
       if (confirm !== undefined && !hasServed) await confirm(signal);
       isHot = isRoleAware && master.running;
       if (isHot) term.notifyMasterStarting();
-      else await term.startMaster();
+      else await term.startMaster(signal);
     } catch (error) {
       const reason = `it could not be started: ${messageOf(error)}`;
       return { failure: { cause: "StartFailed", reason }, healthyForMs: 0, hasExited: false };
@@ -334,7 +339,11 @@ export class MasterSupervisor {
 
     const role = isRoleAware ? "Primary" : board.state.role;
     if (role !== board.state.role || !board.state.writable) {
-      if (!term.confirmLeads()) return undefined;
+      try {
+        while (!leads(term.facts)) await term.untilLeads(signal);
+      } catch {
+        return undefined;
+      }
       // A role-aware master keeps this reason while it serves.
       const what = isRoleAware ? "the master may write" : "opening the databases";
       board.enter(role, `${what} in epoch ${term.epoch}`, { epoch: term.epoch, writable: true });
@@ -353,7 +362,8 @@ export class MasterSupervisor {
 
     try {
       const startMs = clock.monotonicMs();
-      status.startingSinceMs = startMs;
+      const realStartMs = deps.clock.monotonicMs();
+      status.startingSinceMs = realStartMs;
       const late = await this.#untilHealthy(term, hasServed, life.signal);
       status.startingSinceMs = undefined;
       if (late !== undefined) return { failure: late, healthyForMs: 0, hasExited: !master.running };
@@ -363,7 +373,7 @@ export class MasterSupervisor {
       if (config.health.hasNoCheck !== true) status.lastStartMs = Math.round(sinceMs - startMs);
       if (!isHot) this.#coldStartMs = status.lastStartMs;
       this.#markServing(supervised);
-      const end = await this.#untilUnhealthy(term, startMs, life.signal);
+      const end = await this.#untilUnhealthy(term, realStartMs, life.signal);
       // A master that has used the wrong directory was never healthy.
       const healthyForMs = end.failure.isFinal === true ? 0 : clock.monotonicMs() - sinceMs;
       return { ...end, healthyForMs, hasExited: !master.running };
@@ -400,7 +410,8 @@ export class MasterSupervisor {
     life: AbortSignal,
   ): Promise<Failure | undefined> {
     const { deps, config } = this.#deps;
-    const { clock, problems, master } = deps;
+    const { problems, master } = deps;
+    const { clock } = term;
     const limit = new StartLimit(
       () => master.usage(),
       clock.monotonicMs(),
@@ -463,8 +474,8 @@ export class MasterSupervisor {
     problems.watch("Verification", () => this.#overloadWarning(term, unanswered));
 
     for (let checks = 1; ; checks++) {
-      const beforeMs = deps.clock.monotonicMs();
-      unanswered ??= new Stopwatch(deps.clock, term);
+      const beforeMs = term.clock.monotonicMs();
+      unanswered ??= new Stopwatch(term.clock, term);
       const { failure, isExcused, hadItsTime } = await this.#checkServing(term, unanswered, life);
       if (life.aborted || failure?.isFinal === true) {
         return { failure: failure ?? { cause: "Exited", reason: "the member is stopping" } };
@@ -487,7 +498,7 @@ export class MasterSupervisor {
         if (term.isMasterFailing) problems.set("Master", masterFailed(reason));
       }
 
-      await pause(deps.clock, intervalMs, life);
+      await pause(term.clock, intervalMs, life);
     }
   }
 
@@ -512,7 +523,7 @@ export class MasterSupervisor {
 
     // In a write stall, the threads that would answer may wait for a compaction.
     const mayStall =
-      deps.clock.monotonicMs() - failedChecks.sinceMs < config.failover.openTimeoutMs;
+      term.clock.monotonicMs() - failedChecks.sinceMs < config.failover.openTimeoutMs;
     const isStalled = hasFailed && mayStall && failedChecks.isBusy?.() === true;
     if (!hasFailed || isStalled) term.enter("Serving");
     return { isStalled };
@@ -524,7 +535,8 @@ export class MasterSupervisor {
    * success. Returns:
    *
    * - `failure`: undefined if the check has passed.
-   * - `isExcused`: the check's own command gave up while the master was waiting for barriers.
+   * - `isExcused`: the check's own command gave up while the master was paused or was waiting for
+   *   barriers.
    * - `hadItsTime`: the master waited for barriers but still had enough time, so they are no excuse.
    */
   async #checkServing(
@@ -536,13 +548,15 @@ export class MasterSupervisor {
     readonly isExcused: boolean;
     readonly hadItsTime: boolean;
   }> {
-    const { deps, config } = this.#deps;
-    const stopwatch = new Stopwatch(deps.clock, term);
+    const { config } = this.#deps;
+    const stopwatch = new Stopwatch(term.clock, term);
     const ownMs = (): number => (unanswered.isOverdue ? stopwatch.elapsedMs : stopwatch.ownMs);
+    const sinceMs = term.clock.monotonicMs();
     const failure = await this.#check(term, life, { ownMs, phase: "Serving" });
+    if (term.clock.wasPausedSince(sinceMs)) return { failure, isExcused: true, hadItsTime: false };
 
     const wasDelayed = stopwatch.elapsedMs >= GAVE_UP_MS && stopwatch.wasMostlyHeld;
-    if (wasDelayed && failure === undefined) term.lateAnswerMs = deps.clock.monotonicMs();
+    if (wasDelayed && failure === undefined) term.lateAnswerMs = term.clock.monotonicMs();
     const hadLittleTime = ownMs() < config.health.timeoutMs / 2 && !unanswered.isOverdue;
     const hadItsTime = stopwatch.heldMs > 0 && !hadLittleTime;
     return { failure, isExcused: wasDelayed && hadLittleTime, hadItsTime };
@@ -572,7 +586,8 @@ export class MasterSupervisor {
     life: AbortSignal,
     patience?: { readonly ownMs: () => number; readonly phase: "Starting" | "Serving" },
   ): Promise<CheckFailure | undefined> {
-    const { master, clock } = this.#deps.deps;
+    const { master } = this.#deps.deps;
+    const { clock } = term;
     if (!master.running) return this.#failureOfExit(await master.exited());
     try {
       const { timeoutMs } = this.#deps.config.health;
@@ -633,11 +648,16 @@ export class MasterSupervisor {
     const { deps, config, status, forceStop } = this.#deps;
     const { clock, logger, master } = deps;
     if (signal.aborted) return;
-    status.masterExit = await master.stop({
-      graceMs: Math.min(config.stop.graceMs, FAILED_GRACE_MS),
-      killWithinMs: config.killWithinMs,
-      forceStop,
-    });
+    const stopNow = new Scope(forceStop, term.pauseSignal);
+    try {
+      status.masterExit = await master.stop({
+        graceMs: Math.min(config.stop.graceMs, FAILED_GRACE_MS),
+        killWithinMs: config.killWithinMs,
+        forceStop: stopNow.signal,
+      });
+    } finally {
+      stopNow.close();
+    }
 
     try {
       await withDeadline(

@@ -32,7 +32,7 @@ interface Deps {
  * The record of a database that has written no WAL since a fault. Further faults don't reset it.
  */
 interface Silence {
-  /** The time of the first reading after the fault, monotonic. */
+  /** The time of the first reading after the fault, by the master's clock. */
   readonly sinceMs: number;
   readonly sinceWallMs: number;
   /** The modification time of the WAL. */
@@ -72,7 +72,7 @@ interface ReadOnly {
 /** Watches one run of the master for databases that have stopped writing after a fault. */
 export class SilenceAfterFault {
   readonly #deps: Deps;
-  readonly #term: Pick<Term, "shipper">;
+  readonly #term: Pick<Term, "shipper" | "clock">;
   readonly #startMs: number;
   /** The time of the last disk fault that a reading has processed, monotonic. */
   #rejectedMs: number;
@@ -89,7 +89,7 @@ export class SilenceAfterFault {
   /**
    * Creates a watcher that ignores faults before `startMs` (monotonic), when the master started.
    */
-  constructor(deps: Deps, term: Pick<Term, "shipper">, startMs: number) {
+  constructor(deps: Deps, term: Pick<Term, "shipper" | "clock">, startMs: number) {
     this.#deps = deps;
     this.#term = term;
     this.#startMs = startMs;
@@ -204,7 +204,7 @@ export class SilenceAfterFault {
     const isQuiet = faultWallMs === undefined && this.#errors.size + this.#silences.size === 0;
     if (isQuiet || this.#isDiskFailing) return;
 
-    const nowMs = deps.clock.monotonicMs();
+    const nowMs = this.#term.clock.monotonicMs();
     const nowWallMs = deps.clock.wallMs();
     if (faultWallMs !== undefined) this.#faultReadMs = nowMs;
     const writes = await this.#term.shipper.activity.writes();

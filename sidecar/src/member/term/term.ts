@@ -3,6 +3,7 @@ import type { Position } from "../../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
 import type { ShippedCut, Shipper, ShipStatus } from "../../replica/ship/ship-types.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
+import type { MasterDeadlines } from "../master.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { RoleBoard } from "../role-board.ts";
@@ -10,6 +11,7 @@ import type { StatusRecord } from "../status/status-record.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
 import { leads, type BarrierCaller, type PrimaryFacts } from "../rules/acknowledgement.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
+import type { MasterClock } from "../rules/master-clock.ts";
 import type { Holds } from "../rules/stopwatch.ts";
 import { isEnding, phaseLimitMs, type Phase } from "../rules/term-phases.ts";
 import { watchWriter } from "../status/watch-writer.ts";
@@ -30,6 +32,7 @@ import type { LeadershipEnd } from "../election/election.ts";
 import { PieceQueue } from "../successor/piece-queue.ts";
 import type { Succession } from "../successor/succession.ts";
 import { makeSuccession } from "./make-succession.ts";
+import { PauseReport } from "./pause-report.ts";
 import { StandbyDownloads } from "./standby-downloads.ts";
 import { DatabaseCheck } from "./database-check.ts";
 
@@ -47,9 +50,7 @@ const REUSE_MS_MAX = 100;
 
 const lossReasons: Readonly<Record<Exclude<LeadershipEnd["reason"], "Stopped">, string>> = {
   Fenced: "another member claimed",
-  LeaseLost: "the lease could not be renewed in time",
-  GrantExpired:
-    "its successor did not answer in time and could not be dropped, or this process has stalled; if that repeats, raise failover.detection",
+  NoLease: "it did not hold the Lease when it claimed",
 };
 
 /**
@@ -68,6 +69,7 @@ interface TermDeps {
   readonly config: MemberConfig;
   readonly deps: MemberDeps;
   readonly board: RoleBoard;
+  readonly masterClock: MasterClock;
   readonly status: StatusRecord;
   readonly replication: Replication;
   readonly probation: () => Probation | undefined;
@@ -91,12 +93,17 @@ export interface TermOrigin {
  * A term is always in one phase, and renews leadership only for a limited time after each call of
  * `enter`. So a primary that hangs anywhere loses its lease (rule 6 in docs/protocol.md).
  *
+ * If leadership runs out for any other reason, the term continues with a paused master, until it is
+ * renewed or another member is known to have ended the epoch (rule 5).
+ *
  * `fail` asks the primary to step down in an orderly way, and the term keeps leading until then.
  * `abort`, `lose` and a failed assertion end the term at once, and abort `signal`.
  */
 export class Term implements Primary, Holds {
   readonly writer: EpochWriter;
   readonly claim: Position;
+  /** The clock that stands still while the master is paused. */
+  readonly clock: MasterClock;
   readonly traffic: DiskTraffic;
   readonly succession: Succession | undefined;
   readonly downloads: StandbyDownloads;
@@ -113,12 +120,11 @@ export class Term implements Primary, Holds {
   /** The problem that a task had when shipping ended, which nothing repairs any more. */
   #lastProblem: Error | undefined;
   #phase: Phase = "Opening";
-  /** When the current phase runs out, and renewals stop. Monotonic, like the next two. */
+  /** When the current phase runs out, and renewals stop, by `clock`. */
   #renewUntilMs = -Infinity;
-  /** Until when this member can prove that it is the only primary. */
-  #leadershipUntilMs = -Infinity;
-  /** When the watchdog kills the master. */
-  #deadMs = -Infinity;
+  /** This member can prove that it is the only primary until `stopMs`. */
+  #deadlines: MasterDeadlines = { stopMs: -Infinity, deadMs: -Infinity };
+  readonly #pauses: PauseReport;
   /** The record of the failover that began this term, once the master has been healthy. */
   #record: FailoverRecord | undefined;
   #isShippingOver = false;
@@ -129,7 +135,7 @@ export class Term implements Primary, Holds {
   readonly #refusals = new Map<BarrierCaller, Error | undefined>();
   /** When new WAL became durable last, monotonic. */
   wroteMs = -Infinity;
-  /** When the master last passed a health check that barriers had delayed, monotonic. */
+  /** When the master last passed a health check that barriers had delayed, by `clock`. */
   lateAnswerMs = -Infinity;
   /** Everything that the last run of the master wrote in this term is in the log. */
   isShipped = true;
@@ -148,8 +154,9 @@ export class Term implements Primary, Holds {
     this.#origin = origin;
     this.claim = origin.claim;
     const { config, deps, board } = context;
+    this.clock = context.masterClock;
     this.traffic = new DiskTraffic(deps.clock, () => deps.master.usage().diskBytes);
-    this.#waits = new BarrierWaits(deps.clock, config.health.timeoutMs / 2);
+    this.#waits = new BarrierWaits(this.clock, config.health.timeoutMs / 2);
     this.writer = new EpochWriter(writer, (draft, appended) => this.#onDurable(draft, appended), {
       onError: (error) => this.endIfAssertionFailed(error),
       makePieces: (append) =>
@@ -165,7 +172,7 @@ export class Term implements Primary, Holds {
     const isServing = (): boolean => board.state.role === "Primary" && deps.master.running;
     this.succession = makeSuccession(context, this, {
       mayName: isServing,
-      mayRenew: () => this.#nowMs() < this.#renewUntilMs,
+      mayRenew: () => this.mayRenew,
     });
     const { succession } = this;
     const standbys = succession && ((): Succession["standbys"] => succession.standbys);
@@ -173,7 +180,7 @@ export class Term implements Primary, Holds {
 
     this.databaseCheck = new DatabaseCheck({
       config,
-      deps,
+      deps: { ...deps, clock: this.clock },
       inherited: () => this.shipper.inherited,
       hasOpenedDatabase: () => this.facts.hasOpenedDatabase,
       isBarrierWaiting: () => this.#waits.isAnyWaiting,
@@ -186,6 +193,16 @@ export class Term implements Primary, Holds {
     this.#problems.watch("Master", () => this.databaseCheck.problem);
     this.#problems.watch("Successor", () => this.succession?.duplicateError);
     this.#problems.childUntil().watch("Shipping", () => this.#problem);
+    this.#pauses = new PauseReport(config.leaseMs, {
+      ...deps,
+      problems: this.#problems,
+      hasSuccessor: () => this.succession?.grant !== undefined,
+      logError: () => this.writer.lastError,
+    });
+    this.signal.addEventListener("abort", () => {
+      this.#pauses.close();
+      this.clock.runUntil(Infinity);
+    });
 
     this.enter("Opening");
     void this.track(this.#lead());
@@ -198,6 +215,11 @@ export class Term implements Primary, Holds {
   /** Returns the signal that aborts, with the reason, when the term ends. */
   get signal(): AbortSignal {
     return this.#scope.signal;
+  }
+
+  /** Returns a signal that has aborted if the master is paused, or aborts at its next pause. */
+  get pauseSignal(): AbortSignal {
+    return this.#pauses.signal;
   }
 
   /** Returns the shipper, which uploads the master's changes. Throws `NotPrimary` before `open`. */
@@ -257,7 +279,7 @@ export class Term implements Primary, Holds {
       role: this.#context.board.state,
       epoch: this.epoch,
       isFenced: this.signal.aborted || this.writer.fenced !== undefined,
-      leadershipMs: Math.max(0, this.#leadershipUntilMs - this.#nowMs()),
+      leadershipMs: Math.max(0, this.#deadlines.stopMs - this.#nowMs()),
       placement,
       // The lock shows at once. The files also show a database that was closed again.
       hasOpenedDatabase:
@@ -424,19 +446,22 @@ export class Term implements Primary, Holds {
       throw error;
     }
     this.#phase = phase;
-    this.#renewUntilMs = this.#nowMs() + phaseLimitMs(phase, this.#context.config);
+    this.#renewUntilMs = this.clock.monotonicMs() + phaseLimitMs(phase, this.#context.config);
   }
 
-  /**
-   * Returns true if this member can still prove that it leads. Otherwise it ends the term and
-   * returns false. This also catches a deadline that passed unnoticed while the process was
-   * stalled.
-   */
-  confirmLeads(): boolean {
-    const { facts } = this;
-    if (leads(facts)) return true;
-    this.lose(lossReasons[facts.isFenced ? "Fenced" : "LeaseLost"], this.writer.fenced);
-    return false;
+  /** Returns whether the current phase is within its time limit, so that leadership is renewed. */
+  get mayRenew(): boolean {
+    return this.clock.monotonicMs() < this.#renewUntilMs;
+  }
+
+  /** Resolves once this member leads. Rejects if the term ends or `signal` aborts first. */
+  async untilLeads(signal: AbortSignal): Promise<void> {
+    const wait = new Scope(this.signal, signal);
+    try {
+      while (!leads(this.facts)) await this.clock.untilContinued(wait.signal);
+    } finally {
+      wait.close();
+    }
   }
 
   /**
@@ -453,16 +478,16 @@ export class Term implements Primary, Holds {
   }
 
   /**
-   * Notifies the shipper and starts the master, which the watchdog kills unless leadership is
-   * renewed in time. Resolves once the master runs. Rejects if the term has ended or the start
-   * fails.
+   * Waits until this member leads, notifies the shipper and starts the master. Resolves once the
+   * master runs. Rejects if the term ends, the start fails, or `signal` aborts the wait.
    */
-  async startMaster(): Promise<void> {
-    const { deps } = this.#context;
+  async startMaster(signal: AbortSignal): Promise<void> {
+    const { master } = this.#context.deps;
+    await this.untilLeads(signal);
     this.signal.throwIfAborted();
     this.notifyMasterStarting();
-    await deps.master.start(this.epoch, Math.max(0, this.#deadMs - this.#nowMs()));
-    deps.master.extend(this.#nowMs(), Math.max(0, this.#deadMs - this.#nowMs()));
+    await master.start(this.epoch, Math.max(0, this.#deadlines.stopMs - this.#nowMs()));
+    master.extend(this.#deadlines);
   }
 
   /**
@@ -512,15 +537,17 @@ export class Term implements Primary, Holds {
   }
 
   /**
-   * Returns whether the master may have been blocked through no fault of its own: a single barrier
-   * was slow since `sinceMs` (monotonic), or the bucket is unavailable and durability is not
-   * `Async`. The master may answer nothing then, and a restart would not help.
+   * Returns whether the master may have been blocked through no fault of its own: it was paused or
+   * a single barrier was slow since `sinceMs` (of `clock`), or the bucket is unavailable and
+   * durability is not `Async`. The master may answer nothing then, and a restart would not help.
    */
   isHeld(sinceMs: number): boolean {
     const mustWait = this.#context.config.settings.durability !== "Async";
     const isBucketUnavailable =
       mustWait && bucketFailure(this.#context.deps.problems.list()) !== undefined;
-    return isBucketUnavailable || this.#waits.wasSlowSince(sinceMs);
+    return (
+      isBucketUnavailable || this.clock.wasPausedSince(sinceMs) || this.#waits.wasSlowSince(sinceMs)
+    );
   }
 
   /**
@@ -537,7 +564,7 @@ export class Term implements Primary, Holds {
    * Returns whether a barrier in progress has taken half of the health check's timeout, or more.
    */
   get isBarrierSlow(): boolean {
-    return this.#waits.wasSlowSince(this.#nowMs());
+    return this.#waits.wasSlowSince(this.clock.monotonicMs());
   }
 
   /**
@@ -627,26 +654,40 @@ export class Term implements Primary, Holds {
   }
 
   /**
-   * Renews leadership through the election until the term ends, and passes each new deadline to the
-   * watchdog. Ends the term if leadership is lost.
+   * Renews leadership through the election until the term ends. Ends the term if it is fenced.
    */
   async #lead(): Promise<void> {
     const { deps } = this.#context;
     const end = await deps.election.lead(
       {
         writer: this.writer,
-        mayRenew: () => this.#nowMs() < this.#renewUntilMs,
+        mayRenew: () => this.mayRenew,
         grant: () => this.succession?.grant,
         hasTails: () => this.writer.pieces?.hasTails === true,
-        onDeadlines: (fromMs, untilMs, deadMs) => {
-          this.#leadershipUntilMs = untilMs;
-          this.#deadMs = deadMs;
-          deps.master.extend(fromMs, deadMs - fromMs);
-        },
+        onDeadlines: (deadlines) => this.#setDeadlines(deadlines),
       },
       this.signal,
     );
     if (end.reason !== "Stopped") this.lose(lossReasons[end.reason], end.cause);
+  }
+
+  /**
+   * Passes new deadlines to the watchdog and the master's clock, and reports a pause that has begun
+   * or ended. Ends the term if leadership has run out because a phase took too long, since nothing
+   * would ever end that pause.
+   */
+  #setDeadlines(deadlines: MasterDeadlines): void {
+    if (this.signal.aborted) return;
+    // After a stall of this process, a renewal may be the first news of the pause that it ends.
+    if (this.clock.isPaused) this.#pauses.recordPaused(this.#deadlines.stopMs);
+
+    this.#deadlines = deadlines;
+    this.#context.deps.master.extend(deadlines);
+    this.clock.runUntil(deadlines.stopMs);
+
+    if (!this.clock.isPaused) this.#pauses.recordContinued();
+    else if (this.mayRenew) this.#pauses.recordPaused(deadlines.stopMs);
+    else this.lose(`it stopped renewing after too long in the phase ${this.#phase}`, undefined);
   }
 
   /**
@@ -747,8 +788,7 @@ export class Term implements Primary, Holds {
     if (this.signal.aborted) return;
     const { status, deps, board } = this.#context;
 
-    const expiredWhileServing =
-      this.#nowMs() >= this.#leadershipUntilMs && board.state.role === "Primary";
+    const expiredWhileServing = this.clock.isPaused && board.state.role === "Primary";
     status.fencedTotal += 1;
     const why = cause === undefined ? reason : `${reason} (${messageOf(cause)})`;
     deps.logger.error(
@@ -777,7 +817,7 @@ export class Term implements Primary, Holds {
       const { config, deps } = this.#context;
       this.#progressMs = this.#nowMs();
       // No master runs while many writes are shipped, so progress replaces the health check.
-      const untilMs = this.#progressMs + phaseLimitMs("Opening", config);
+      const untilMs = this.clock.monotonicMs() + phaseLimitMs("Opening", config);
       if (this.#record === undefined && !deps.master.running) {
         this.#renewUntilMs = Math.max(this.#renewUntilMs, untilMs);
       }

@@ -15,8 +15,8 @@ const QUIET_MS = 5000;
  * writes don't, because a stuck master may still write a text log, and a heartbeat to its WAL.
  */
 export function watchWriteStall(
-  { clock, logger, master }: Pick<MemberDeps, "clock" | "logger" | "master">,
-  { shipper }: Pick<Term, "shipper">,
+  { logger, master }: Pick<MemberDeps, "logger" | "master">,
+  { clock, shipper }: Pick<Term, "clock" | "shipper">,
 ): () => boolean {
   const reads = new DiskTraffic(clock, () => master.usage().readBytes);
 

@@ -1,13 +1,19 @@
 import type { Clock } from "../../base/clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import type { Master, MasterExit, MasterUsage, RocksDbThreads, StopOptions } from "../master.ts";
+import type {
+  Master,
+  MasterDeadlines,
+  MasterExit,
+  MasterUsage,
+  RocksDbThreads,
+  StopOptions,
+} from "../master.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 
-/** A master in memory that fails as a test wants. Its watchdog kills it when the lease runs out. */
+/** A master in memory that fails as a test wants. It is paused while its deadline has passed. */
 export class FakeMaster implements Master {
   readonly #clock: Clock;
   #exited = Promise.withResolvers<MasterExit>();
-  #watchdog = new Scope();
   #deadlineMs = Infinity;
   running = false;
   /** `start` throws this error. */
@@ -50,7 +56,7 @@ export class FakeMaster implements Master {
     this.running = true;
     this.#startedMs = this.#clock.monotonicMs();
     this.#exited = Promise.withResolvers();
-    this.extend(this.#startedMs, leaseMs);
+    this.#deadlineMs = this.#startedMs + leaseMs;
     if (this.crashAfterMs !== undefined) {
       void this.#clock
         .sleep(this.crashAfterMs)
@@ -58,21 +64,17 @@ export class FakeMaster implements Master {
     }
   }
 
-  extend(fromMs: number, leaseMs: number): void {
-    if (!this.running) return;
-    this.#watchdog.abort(new Error("extended"));
-    this.#deadlineMs = fromMs + leaseMs;
-    if (this.#deadlineMs === Infinity) return;
-    const scope = new Scope();
-    this.#watchdog = scope;
-    this.#clock.sleep(Math.max(0, this.#deadlineMs - this.#clock.monotonicMs()), scope.signal).then(
-      () => this.crash({ code: undefined, signal: "SIGKILL" }),
-      () => undefined,
-    );
+  get isPaused(): boolean {
+    return this.running && this.#clock.monotonicMs() >= this.#deadlineMs;
+  }
+
+  extend({ stopMs }: MasterDeadlines): void {
+    this.#deadlineMs = stopMs;
   }
 
   async healthy(signal: AbortSignal): Promise<{ readonly ok: boolean; readonly reason: string }> {
     await this.#clock.sleep(this.isFrozen ? 3_600_000 : 1, signal);
+    while (this.isPaused) await this.#clock.sleep(50, signal);
     if (this.#clock.monotonicMs() - this.#startedMs < this.openMs) {
       return { ok: false, reason: "opening" };
     }
@@ -98,7 +100,7 @@ export class FakeMaster implements Master {
     const rest = new Scope(...(how.forceStop === undefined ? [] : [how.forceStop]));
     const unforced = await pause(this.#clock, Math.min(this.stopMs, how.graceMs), rest.signal);
     rest.close();
-    if (unforced && this.stopMs <= how.graceMs) {
+    if (unforced && !this.isPaused && this.stopMs <= how.graceMs) {
       this.onStop();
       this.crash({ code: 0, signal: undefined });
     } else {
@@ -120,7 +122,6 @@ export class FakeMaster implements Master {
   crash(exit: MasterExit): void {
     if (!this.running || this.immortal) return;
     this.running = false;
-    this.#watchdog.abort(new Error("ended"));
     this.ends.push({ atMs: this.#clock.monotonicMs(), exit });
     this.#exited.resolve(exit);
   }

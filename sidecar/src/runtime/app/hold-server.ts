@@ -13,7 +13,7 @@ import { ServingCheck, type ServingCheckDeps } from "../pod/serving-check.ts";
 import type { RunningMember } from "./running-member.ts";
 
 interface ProbesDeps {
-  readonly member: Pick<Member, "roles" | "stopwatch" | "lateAnswerMs">;
+  readonly member: Pick<Member, "roles" | "masterClock" | "stopwatch" | "lateAnswerMs">;
   readonly gate: Gate;
   readonly clock: Clock;
   readonly master: Pick<Master, "usage">;
@@ -30,6 +30,7 @@ export function makeProbes(
   const { probes, health } = config;
   return new MasterProbes({
     clock,
+    masterClock: member.masterClock,
     probes,
     isProcessHeld: config.gate === "HoldProcess",
     startCount: () => gate.openings,
@@ -46,7 +47,7 @@ export function makeProbes(
 
 interface ServingDeps extends Pick<
   ServingCheckDeps,
-  "master" | "pod" | "watch" | "gate" | "clock" | "logger" | "problems"
+  "master" | "pod" | "watch" | "gate" | "logger" | "problems"
 > {
   readonly served: Pick<RunningMember, "member" | "probes">;
 }
@@ -61,6 +62,7 @@ export function makeServingCheck(
   const proxied = proxy.map(({ master }) => master.port);
   return new ServingCheck({
     ...deps,
+    clock: served.member.masterClock,
     member: served.member,
     startupTimeoutMs: health.startupTimeout,
     sockets: () => readSockets(proxied),

@@ -201,6 +201,9 @@ async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
           return confirmStartInputs({ ...system, logger, problems, ...pod, hold }, signal);
         }),
       isMasterEvicted: () => pod?.watch.view?.isTerminating === true,
+      turnClientsAway: (isTurnedAway) => {
+        for (const proxy of served.proxies) proxy.turnClientsAway(isTurnedAway);
+      },
       masterStopping: async () => {
         await Promise.all(served.proxies.map((proxy) => proxy.quiesce()));
       },
@@ -361,6 +364,8 @@ function makeSyncServer(run: ServedRun): SyncServer | undefined {
   if (config.durability !== "OnSync") return undefined;
   return new SyncServer(syncSocketOf(config), {
     ...masterFilesOf(run),
+    // A master that is paused between a write and its sync has not skipped that sync.
+    clock: served.member.masterClock,
     barrier: (signal) => served.member.barrier(signal, "Sync"),
     whileMasterWaits: (wait) => served.member.whileMasterWaits(wait),
     onFileSynced: (inode, isMapping) => served.member.recordFileSync(inode, isMapping),

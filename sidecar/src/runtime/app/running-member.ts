@@ -95,8 +95,10 @@ export class RunningMember implements ServedMember {
   /** Refuses barriers that would acknowledge unprotected writes. */
   guard: Pick<BarrierGuard, "findRefusal" | "recordMasterStart"> | undefined;
   /** The proxies in front of the master's ports. Empty without `durability: OnReply`. */
-  proxies: readonly Pick<ReplyProxy, "isListening" | "hasReplied" | "quiesce" | "resetClients">[] =
-    [];
+  proxies: readonly Pick<
+    ReplyProxy,
+    "isListening" | "hasReplied" | "quiesce" | "resetClients" | "turnClientsAway"
+  >[] = [];
   /** Answers the master's syncs. Only with `durability: OnSync`. */
   syncServer: Pick<SyncServer, "verdict" | "recordMasterStart"> | undefined;
   /**
@@ -245,6 +247,11 @@ export class RunningMember implements ServedMember {
    */
   get generation(): string | undefined {
     return this.member.generation;
+  }
+
+  /** Returns whether this member is a primary that doesn't lead, so that its master is paused. */
+  get isPaused(): boolean {
+    return this.member.masterClock.isPaused;
   }
 
   /**

@@ -1,5 +1,6 @@
 import { createServer, type Server } from "node:net";
 import type { Clock } from "../../base/clock.ts";
+import { Notify } from "../../base/concurrency/notify.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -81,6 +82,9 @@ export class ReplyProxy {
    * The master is being stopped, so no client is served until this member next becomes writable.
    */
   #isQuiet = false;
+  #isTurningAway = false;
+  /** Notified when the proxy may have to serve again. */
+  readonly #changed = new Notify();
   /** This proxy's own scope of problems, so that it doesn't clear those of another port's proxy. */
   readonly #problems: Problems;
   #hasReplied = false;
@@ -157,6 +161,16 @@ export class ReplyProxy {
   }
 
   /**
+   * With true, resets all clients and closes the port, so that they look for another primary. With
+   * false, the proxy listens again.
+   */
+  turnClientsAway(isTurnedAway: boolean): void {
+    this.#isTurningAway = isTurnedAway;
+    if (isTurnedAway) this.#serving?.abort(new Error("the master has been paused for a lease"));
+    else this.#changed.notify();
+  }
+
+  /**
    * Runs the proxy while this member is a writable primary, so that clients and load balancers find
    * the primary by connecting. With `servesStandby` it also runs on a standby, and resets those
    * clients before the master may write. Restarts the proxy program if it fails, except after
@@ -165,13 +179,14 @@ export class ReplyProxy {
   async run(roles: RoleBoard, signal: AbortSignal): Promise<void> {
     const stopWatching = roles.onRole(({ writable }) => {
       if (!writable) this.#isQuiet = false;
+      this.#changed.notify();
     });
     while (!signal.aborted) {
       const mode = this.#modeOf(roles.state);
-      if (mode === "Pass" || (mode === "Hold" && !this.#isQuiet)) {
+      if (mode === "Pass" || (mode === "Hold" && !this.#isQuiet && !this.#isTurningAway)) {
         await this.#serve(mode, roles, signal);
       } else {
-        await roles.after(roles.state.version, signal).catch(() => undefined);
+        await this.#changed.wait(signal).catch(() => undefined);
       }
     }
     stopWatching();

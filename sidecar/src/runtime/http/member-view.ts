@@ -71,6 +71,11 @@ export class MemberView implements ServedMember {
     return this.#state.generation;
   }
 
+  /** Returns whether the master was paused at the time of the last answer. */
+  get isPaused(): boolean {
+    return this.#state.isPaused;
+  }
+
   /**
    * Returns the member's role as of the last answer, with a function that waits for a newer role.
    */

@@ -361,9 +361,10 @@ function healthz({ member }: RouteCall): Answer {
  * and otherwise with 503.
  */
 function readyz({ member }: RouteCall): Answer {
-  const { role: name, writable, reason } = member.board.state;
-  const ready = name === "Standby" || (name === "Primary" && writable);
-  return json(ready ? 200 : 503, { ready, role: name, reason });
+  const { role: name, reason } = member.board.state;
+  const ready = name === "Standby" || canWrite(member);
+  const why = member.isPaused ? "its master is paused" : reason;
+  return json(ready ? 200 : 503, { ready, role: name, reason: why });
 }
 
 /**
@@ -371,9 +372,13 @@ function readyz({ member }: RouteCall): Answer {
  * write, and otherwise with 503. Patroni's endpoint has the same name.
  */
 function primary({ member }: RouteCall): Answer {
-  const { role: name, writable } = member.board.state;
-  const isPrimary = name === "Primary" && writable;
-  return json(isPrimary ? 200 : 503, { role: name, primary: member.primary?.member });
+  const { role: name } = member.board.state;
+  return json(canWrite(member) ? 200 : 503, { role: name, primary: member.primary?.member });
+}
+
+/** Returns whether the member is a primary whose master may write and isn't paused. */
+function canWrite({ board: { state }, isPaused }: ServedMember): boolean {
+  return state.role === "Primary" && state.writable && !isPaused;
 }
 
 /** Handles `GET /metrics`: responds with the metrics in Prometheus' text format. */

@@ -14,6 +14,8 @@ export interface ServedMember {
   /** The writer of the newest claim that this member has seen. */
   readonly primary: { readonly member: string; readonly epoch: number } | undefined;
   readonly generation: Member["generation"];
+  /** This primary doesn't lead at the moment, so its master is paused. */
+  readonly isPaused: boolean;
   /** Opens when the master's container may start. Undefined if the master is a child process. */
   readonly gate: Pick<Gate, "isOpen" | "untilOpen"> | undefined;
   /**

@@ -25,6 +25,7 @@ export interface MemberState {
   readonly role: RoleState;
   readonly primary: ServedMember["primary"];
   readonly generation: ServedMember["generation"];
+  readonly isPaused: boolean;
   /** Whether the master's container may start. Undefined if the master is a child process. */
   readonly isGateOpen: boolean | undefined;
 }

@@ -15,6 +15,7 @@ import { afterEach, beforeEach, describe, expect, jest, test } from "@jest/globa
 import type { Logger } from "../../base/logger.ts";
 import { standardError } from "../../base/output.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
+import type { MasterDeadlines } from "../../member/master.ts";
 import { ChildMaster, type ChildMasterConfig, type ChildMasterSystem } from "./child-master.ts";
 import { healthProbe } from "./health-probes.ts";
 import { groupOf, livingMembers, parseStat } from "../proc/processes.ts";
@@ -103,6 +104,17 @@ function processesWith(text: string): number[] {
       }
     })
     .map(Number);
+}
+
+/** Whether SIGSTOP has stopped the process. */
+function isPaused(pid: number): boolean {
+  return parseStat(readFileSync(`/proc/${pid}/stat`, "latin1"))?.state === "T";
+}
+
+/** Deadlines in `ms`, after which the watchdog has `marginMs` to pause the master. */
+function after(ms: number, marginMs = 60_000): MasterDeadlines {
+  const stopMs = realClock.monotonicMs() + ms;
+  return { stopMs, deadMs: stopMs + marginMs };
 }
 
 /** The watchdog of a process group: its shell and its timers. */
@@ -272,11 +284,22 @@ describe("a child", () => {
 });
 
 describe("the watchdog", () => {
-  test("kills the group when its lease is not extended", async () => {
+  test("keeps the whole group paused while its lease is not extended", async () => {
     const master = makeMaster(`trap '' TERM; sleep 1000 & wait`);
-    await master.start(1, 300);
+    await master.start(1, Infinity);
     const group = master.pid ?? 0;
-    expect(await master.exited()).toEqual({ code: undefined, signal: "SIGKILL" });
+    await until(() => livingMembers(group).length === 2);
+    master.extend(after(100));
+    await until(() => livingMembers(group).every(isPaused));
+
+    process.kill(-group, "SIGCONT");
+    await until(() => livingMembers(group).every(isPaused));
+    master.extend(after(60_000));
+    await until(() => !livingMembers(group).some(isPaused));
+
+    master.extend(after(0, 1000));
+    await realClock.sleep(1200);
+    expect([master.running, isPaused(group), lines]).toEqual([true, true, []]);
     await master.kill(5000);
     expect(livingMembers(group)).toEqual([]);
     await until(() => watchdogsOf(group).length === 0);
@@ -285,11 +308,21 @@ describe("the watchdog", () => {
   test("lets the group live as long as its lease is extended, and obeys a shorter one", async () => {
     const master = makeMaster(`while :; do sleep 0.05; done`);
     await master.start(1, 1500);
-    master.extend(realClock.monotonicMs(), 60_000);
+    master.extend(after(60_000));
     // Longer than the first lease, and than one wait of the watchdog.
     await realClock.sleep(2300);
-    expect(master.running).toBe(true);
-    master.extend(realClock.monotonicMs(), 200);
+    expect(isPaused(master.pid ?? 0)).toBe(false);
+    master.extend(after(200));
+    await until(() => isPaused(master.pid ?? 0));
+  });
+
+  test("is backed up by the sidecar, which kills a master that is not paused in time", async () => {
+    const master = makeMaster(`exec sleep 1000`);
+    await master.start(1, 60_000);
+    const watchdog = watchdogsOf(master.pid ?? 0).find((pid) => groupOf(pid) === pid) ?? NaN;
+    groups.push(watchdog);
+    process.kill(watchdog, "SIGSTOP");
+    master.extend(after(0, 200));
     expect(await master.exited()).toEqual({ code: undefined, signal: "SIGKILL" });
   });
 
@@ -297,23 +330,32 @@ describe("the watchdog", () => {
     const master = makeMaster(`(trap '' TERM; : > ready; exec sleep 1000) & wait`);
     await master.start(1, Infinity);
     await until(() => existsSync(file("ready")));
-    const stopped = master.stop({ graceMs: 600_000, killWithinMs: 5000 });
+    const group = master.pid ?? 0;
+    const forced = new AbortController();
+    const stopped = master.stop({ graceMs: 600_000, killWithinMs: 5000, forceStop: forced.signal });
     await until(() => !master.running);
-    master.extend(realClock.monotonicMs(), 0);
+    master.extend(after(0));
+    await until(() => livingMembers(group).some(isPaused));
+    forced.abort();
     expect(await stopped).toMatchObject({ signal: "SIGTERM" });
   });
 
-  test("is replaced when it is killed, and the new one works", async () => {
+  test("is replaced when it is killed, and the new one ends the pause of the old", async () => {
     const master = makeMaster(`while :; do sleep 0.05; done`);
     await master.start(1, 60_000);
     const group = master.pid ?? 0;
     const watchdog = watchdogsOf(group).find((pid) => groupOf(pid) === pid) ?? NaN;
+    master.extend(after(0));
+    await until(() => isPaused(group));
     process.kill(watchdog, "SIGKILL");
+    master.extend(after(60_000));
     await until(() => lines.length === 1);
     expect(master.running).toBe(true);
     expect(watchdogsOf(group)).not.toContain(watchdog);
-    master.extend(realClock.monotonicMs(), 100);
-    expect(await master.exited()).toEqual({ code: undefined, signal: "SIGKILL" });
+    await until(() => !isPaused(group));
+    master.extend(after(100));
+    await until(() => isPaused(group));
+    await master.kill(5000);
     await until(() => watchdogsOf(group).length === 0);
   });
 
@@ -353,11 +395,12 @@ describe("the watchdog", () => {
     await until(() => watchdogsOf(group).length === 0);
   });
 
-  test("kills the master when the sidecar is frozen past its lease", async () => {
+  test("pauses the master of a frozen sidecar, and kills it when that sidecar dies", async () => {
     const { pid, group, end } = await startSidecar(1000);
     process.kill(pid, "SIGSTOP");
-    await until(() => livingMembers(group).length === 0);
+    await until(() => isPaused(group));
     end();
+    await until(() => livingMembers(group).length === 0);
     await until(() => watchdogsOf(group).length === 0);
   });
 });

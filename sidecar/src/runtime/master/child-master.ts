@@ -2,7 +2,7 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { accessSync, constants, existsSync } from "node:fs";
 import { delimiter, join, resolve } from "node:path";
 import { Writable } from "node:stream";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock, Timer } from "../../base/clock.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Output } from "../../base/output.ts";
@@ -16,6 +16,7 @@ import { MasterOutput } from "./master-output.ts";
 import { databaseLocation } from "./database-location.ts";
 import type {
   Master,
+  MasterDeadlines,
   MasterExit,
   MasterUsage,
   RocksDbThreads,
@@ -76,8 +77,6 @@ const startMsMax = 5000;
 const checkIntervalMs = 20;
 /** How long the check of the command is cached. A standby asks for it many times per second. */
 const commandCheckMs = 1000;
-/** The watchdog counts hundredths of a second, so it may kill this much too early. */
-const uptimeSlackMs = 20;
 /**
  * How long a healthy master may have databases open only outside the data directory. It may open
  * such a database just before those inside.
@@ -90,8 +89,9 @@ interface Run {
   readonly group: number;
   readonly exit: Promise<MasterExit>;
   watchdog: ChildWatchdog;
-  /** When the watchdog kills the group (monotonic). */
-  deadlineMs: number;
+  deadlines: MasterDeadlines;
+  /** The next step of the check that the watchdog pauses the group at its deadline. */
+  pauseCheck?: Timer | undefined;
   /** SIGTERM was sent, so the rest of the group may finish after the first process has exited. */
   stopping: boolean;
   /** `kill` was called: the command must not execute, even if no exit was reported yet. */
@@ -107,7 +107,7 @@ interface Run {
 /**
  * Runs the master as a child process (`metamaster run -- COMMAND`), with its own process group,
  * session and watchdog. The master is gone when no process of the group runs and no process holds a
- * `LOCK`. The watchdog can't kill a process that leaves the group (setsid). This class works only
+ * `LOCK`. The watchdog can't reach a process that leaves the group (setsid). This class works only
  * on Linux, because it reads /proc.
  */
 export class ChildMaster implements Master {
@@ -180,7 +180,7 @@ export class ChildMaster implements Master {
   }
 
   /**
-   * Starts the master, and a watchdog that kills it after `leaseMs` unless `extend` is called. The
+   * Starts the master, and a watchdog that pauses it after `leaseMs` unless `extend` is called. The
    * master's command executes only once the watchdog is ready. Rejects with `MasterStillRunning`,
    * `MasterStartFailed` or `WatchdogUnavailable`.
    */
@@ -209,7 +209,7 @@ export class ChildMaster implements Master {
       group: child.pid,
       exit: exit.promise,
       watchdog,
-      deadlineMs,
+      deadlines: { stopMs: deadlineMs, deadMs: deadlineMs },
       stopping: false,
       killed: false,
     };
@@ -237,14 +237,49 @@ export class ChildMaster implements Master {
   }
 
   /**
-   * Moves the time at which the watchdog kills the master to `fromMs` (monotonic) plus `leaseMs`.
+   * Moves the time at which the watchdog pauses the master, and schedules a check that it does.
    * Does nothing if the master's process group is gone.
    */
-  extend(fromMs: number, leaseMs: number): void {
+  extend(deadlines: MasterDeadlines): void {
     const run = this.#run ?? this.#leftover;
     if (run === undefined) return;
-    run.deadlineMs = fromMs + leaseMs;
-    run.watchdog.extend(run.deadlineMs);
+    const { stopMs } = deadlines;
+    if (stopMs === run.deadlines.stopMs && run.pauseCheck !== undefined) return;
+    run.deadlines = deadlines;
+    run.watchdog.extend(stopMs);
+
+    run.pauseCheck?.cancel();
+    const leftMs = Math.max(0, stopMs - this.#clock.monotonicMs());
+    run.pauseCheck =
+      leftMs === Infinity ? undefined : this.#clock.after(leftMs, () => this.#checkPause(run));
+  }
+
+  /**
+   * Kills a master whose deadline has passed if it can't be paused: because it has a database open
+   * outside its process group, or because the watchdog doesn't react in time.
+   */
+  #checkPause(run: Run): void {
+    run.watchdog.wake();
+    const killIfRunning = (): void => {
+      if (run.watchdog.hasPaused) return;
+      this.#logger.error({}, "The watchdog has not paused the master in time, killing the master");
+      this.#signal(run, "SIGKILL");
+    };
+    // Wait in two halves, because after a stall of this process a timer fires before an answer that
+    // has already arrived is read.
+    const halfMs = (run.deadlines.deadMs - run.deadlines.stopMs) / 2;
+    run.pauseCheck = this.#clock.after(halfMs, () => {
+      run.pauseCheck = this.#clock.after(halfMs, killIfRunning);
+    });
+
+    try {
+      for (const { pid } of this.#system.lockHolders(this.#config.lockDirectories())) {
+        if (groupOf(pid) !== run.group && isMasterOf(this.#config, pid)) this.#killOutside(pid);
+      }
+    } catch (error) {
+      const message = "Can't look for processes of the master that the watchdog can't pause";
+      this.#logger.error({ err: error }, `${message}: ${messageOf(error)}`);
+    }
   }
 
   /**
@@ -469,6 +504,7 @@ export class ChildMaster implements Master {
     if (members.length > 0 && !isReused) return members;
 
     this.#leftover = undefined;
+    run.pauseCheck?.cancel();
     run.watchdog.dismiss();
     return [];
   }
@@ -481,22 +517,16 @@ export class ChildMaster implements Master {
   }
 
   /**
-   * Restarts the watchdog whenever it exits while the master runs. Kills the master instead if its
-   * deadline has passed, or if the restart fails.
+   * Restarts the watchdog whenever it exits while the master runs. Kills the master if the restart
+   * fails.
    */
   async #keepWatchdog(run: Run, watchdog: ChildWatchdog): Promise<void> {
     await watchdog.ended;
     if (this.#run !== run || run.watchdog !== watchdog) return;
 
-    // The watchdog has killed the master at its deadline, and Node has not reported that exit yet.
-    if (this.#clock.monotonicMs() + uptimeSlackMs >= run.deadlineMs) {
-      this.#signal(run, "SIGKILL");
-      return;
-    }
-
     this.#logger.warn({ group: run.group }, "The master's watchdog has exited, restarting it");
     try {
-      const next = new ChildWatchdog(this.#clock, run.group, run.deadlineMs);
+      const next = new ChildWatchdog(this.#clock, run.group, run.deadlines.stopMs);
       run.watchdog = next;
       await this.#awaitWatchdogStart(next.ready);
       void this.#keepWatchdog(run, next);

@@ -1,13 +1,21 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync, writeSync } from "node:fs";
+import {
+  closeSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, describe, expect, test } from "@jest/globals";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { deadlineRecord, watchdogScript } from "./child-watchdog-script.ts";
 import { ChildWatchdog } from "./child-watchdog.ts";
-import { livingMembers } from "../proc/processes.ts";
+import { livingMembers, parseStat } from "../proc/processes.ts";
 
 const clock = new SystemClock();
 const ends: (() => unknown)[] = [];
@@ -20,6 +28,14 @@ function startMaster(): ChildProcess {
   const master = spawn("sleep", ["1000"], { detached: true, stdio: "ignore" });
   ends.push(() => master.kill("SIGKILL"));
   return master;
+}
+
+function isPaused({ pid }: ChildProcess): boolean {
+  return parseStat(readFileSync(`/proc/${pid}/stat`, "latin1"))?.state === "T";
+}
+
+async function untilPaused(master: ChildProcess): Promise<void> {
+  while (!isPaused(master)) await clock.sleep(5);
 }
 
 async function untilGone(group: number): Promise<void> {
@@ -71,6 +87,8 @@ describe.each(shells.map((shell) => [shell.join(" "), shell] as const))("in %s",
       const { master, stdin, group, write } = await startScript(shell, first, endless);
       write(deadlineRecord(100_000));
       stdin?.write("\n");
+      await untilPaused(master);
+      stdin?.end();
       expect(await once(master, "exit")).toEqual([null, "SIGKILL"]);
       await untilGone(group);
     },
@@ -83,16 +101,19 @@ describe.each(shells.map((shell) => [shell.join(" "), shell] as const))("in %s",
     await untilGone(group);
   });
 
-  test("it kills after a suspension that lasts past the deadline", async () => {
-    const { master, setUptime } = await startScript(shell, 100_005, "sleep");
+  test("it pauses after a suspension that lasts past the deadline, until a later one", async () => {
+    const { master, setUptime, write } = await startScript(shell, 100_005, "sleep");
     setUptime(4600);
-    expect(await once(master, "exit")).toEqual([null, "SIGKILL"]);
+    await untilPaused(master);
+    write(deadlineRecord(460_100));
+    while (isPaused(master)) await clock.sleep(5);
+    expect(master.signalCode).toBeNull();
   });
 
   test.each([
     ["a deadline that was moved while it slept", deadlineRecord(460_100)],
     ["a record that is half written", `${"1".padEnd(16)}${"460100".padEnd(16)}\n`],
-  ])("it doesn't kill for %s", async (_what, record) => {
+  ])("it doesn't pause for %s", async (_what, record) => {
     const { master, stdin, group, setUptime, write } = await startScript(shell, 100_100, endless);
     write(record);
     setUptime(4600);
@@ -114,9 +135,11 @@ describe.each(shells.map((shell) => [shell.join(" "), shell] as const))("in %s",
     }
     const deadlineMs = clock.monotonicMs() + 150;
     watchdog.extend(deadlineMs);
-    expect(await once(master, "exit")).toEqual([null, "SIGKILL"]);
+    await untilPaused(master);
     // The uptime has hundredths of a second.
     expect(clock.monotonicMs()).toBeGreaterThan(deadlineMs - 30);
+    while (!watchdog.hasPaused) await clock.sleep(5);
+    watchdog.dismiss();
     await untilGone(watchdog.pid ?? NaN);
   });
 });

@@ -3,6 +3,11 @@
  * so the uptime is compared with the deadline this often.
  */
 const sleepMax = 200;
+/**
+ * The sleep during a pause, in hundredths of a second. SIGSTOP is repeated this often, because
+ * systemd and shells send SIGCONT.
+ */
+const pausedSleep = 5;
 
 /**
  * Formats a deadline for the file that the watchdog reads. The line has a fixed length and contains
@@ -18,18 +23,20 @@ export function deadlineRecord(deadline: number | "forever" | "end"): string {
 }
 
 /**
- * The shell script that kills the master's process group if the sidecar dies, or doesn't extend the
- * deadline in time. It runs in any POSIX sh on Linux whose sleep(1) takes fractions (coreutils,
- * busybox).
+ * The shell script that pauses the master's process group while its deadline has passed, and kills
+ * it if the sidecar dies. It runs in any POSIX sh on Linux whose sleep(1) takes fractions
+ * (coreutils, busybox).
  *
  * - $1 is the process group, and descriptor 3 is a file with a `deadlineRecord`.
- * - A line on stdin wakes the script. That is needed only if the deadline has become earlier.
+ * - A line on stdin wakes the script. That is needed only if it may sleep past the deadline.
  * - End of file on stdin means that the sidecar is dead.
+ * - It prints `ready` at its start, and `paused DEADLINE` once for each deadline that has passed.
  *
- * The script reads the clock before the file, so it never kills for a deadline that was extended in
- * time. It reads the file again after each sleep, so losing a line of stdin does no harm. If
- * anything fails, it kills the group. It spares only a process that has reused the ID, which it
- * recognizes by a different start time.
+ * The script reads the clock before the file, so it never pauses for a deadline that was extended
+ * in time. It reads the file again after each sleep, so losing a line of stdin does no harm. It
+ * begins by assuming that an earlier watchdog has paused the group. If anything fails, it kills the
+ * group. It spares only a process that has reused the ID, which it recognizes by a different start
+ * time.
  */
 export const watchdogScript = `
 pgid=$1
@@ -40,28 +47,43 @@ start_of() {
   start=
   read -r stat < /proc/$1/stat && set -- \${stat##*) } && start=\${20}
 } 2> /dev/null
-kill_unless_reused() {
-  start_of $1
-  [ -n "$start" ] && [ "$start" != "$2" ] || kill -s KILL -- "$3"
+signal_unless_reused() {
+  start_of $2
+  [ -n "$start" ] && [ "$start" != "$3" ] || kill -s $1 -- "$4"
 } 2> /dev/null
+signal_master() {
+  signal_unless_reused $1 $pgid "$master_start" -$pgid
+}
 start_of $pgid
 master_start=$start
+paused=unknown
 exec 4<&0
-trap 'kill_unless_reused $pgid "$master_start" -$pgid; exit 0' EXIT
+trap '' PIPE
+trap 'signal_master KILL; exit 0' EXIT
 echo ready
 while read -r up rest < /proc/uptime && read -r deadline copy < $file; do
   [ "$deadline" = "$copy" ] || continue
   case $deadline in
     end) trap - EXIT; exit 0 ;;
+    dead) break ;;
     forever) left=${sleepMax} ;;
     *) left=$(( deadline - \${up%.*} * 100 - 1\${up#*.} + 100 )) ;;
   esac
-  [ "$left" -gt 0 ] || break
+  if [ "$left" -le 0 ]; then
+    signal_master STOP
+    [ "$paused" = "$deadline" ] || echo "paused $deadline"
+    paused=$deadline
+    left=${pausedSleep}
+  elif [ -n "$paused" ]; then
+    signal_master CONT
+    paused=
+    continue
+  fi
   [ "$left" -le ${sleepMax} ] || left=${sleepMax}
   sleep $((left / 100)).$((left / 10 % 10))$((left % 10)) &
   timer=$!
   start_of $timer
-  { read -r line <&4 || echo 0 0 > $file; kill_unless_reused $timer "$start" $timer; } &
+  { read -r line <&4 || echo dead dead > $file; signal_unless_reused KILL $timer "$start" $timer; } &
   reader=$!
   wait $timer
   kill -s KILL $reader

@@ -1,5 +1,6 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, writeSync } from "node:fs";
+import { createInterface } from "node:readline";
 import type { Clock } from "../../base/clock.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { uptimeHundredths } from "../../base/system/uptime.ts";
@@ -8,7 +9,7 @@ import { deadlineRecord, watchdogScript } from "./child-watchdog-script.ts";
 
 /**
  * Controls the watchdog of one run of `ChildMaster`. The watchdog is a shell that survives this
- * process, and kills the master at a deadline that it reads from a shared file.
+ * process, and pauses the master at a deadline that it reads from a shared file.
  */
 export class ChildWatchdog {
   readonly #clock: Clock;
@@ -20,15 +21,19 @@ export class ChildWatchdog {
   /** The descriptor of the deadline's file. Undefined once the watchdog takes no more deadlines. */
   #file: number | undefined;
   #deadlineMs: number;
+  /** The deadline in the file, in hundredths of a second of the machine's uptime. */
+  #uptimeDeadline: number | undefined;
+  /** The last deadline, in the same unit, for which the watchdog has paused the group. */
+  #pausedFor: number | undefined;
 
   /**
-   * Spawns a watchdog that kills the process group at `deadlineMs` (monotonic). Throws
+   * Spawns a watchdog that pauses the process group at `deadlineMs` (monotonic). Throws
    * `WatchdogUnavailable` if the deadline's file can't be created. `shell` is for tests.
    */
   constructor(clock: Clock, group: number, deadlineMs: number, shell = ["/bin/sh"]) {
     this.#clock = clock;
     this.#deadlineMs = deadlineMs;
-    this.#file = createDeadlineFile(this.#formatDeadline());
+    this.#file = createDeadlineFile(this.#convertDeadline());
 
     const [command = "", ...args] = shell;
     // The watchdog gets its own session, so that no signal from a terminal or to the sidecar's
@@ -61,10 +66,14 @@ export class ChildWatchdog {
     this.#child.on("close", (code, signal) =>
       ready.reject(unavailable(`it exited at once (${signal ?? code})`)),
     );
-    this.#child.stdout?.setEncoding("utf8").once("data", (output: string) => {
-      if (output.startsWith("ready")) ready.resolve();
-      else ready.reject(unavailable(output.trim()));
-    });
+    const { stdout } = this.#child;
+    if (stdout) {
+      createInterface(stdout).on("line", (line) => {
+        if (line === "ready") ready.resolve();
+        else if (line.startsWith("paused ")) this.#pausedFor = Number(line.split(" ")[1]);
+        else ready.reject(unavailable(line));
+      });
+    }
     // An error means that the watchdog is gone, which `ended` reports.
     this.#child.stdin?.on("error", () => undefined);
 
@@ -78,6 +87,16 @@ export class ChildWatchdog {
     return this.#child.pid;
   }
 
+  /** Returns whether the watchdog has reported that it paused the group for the current deadline. */
+  get hasPaused(): boolean {
+    return this.#pausedFor !== undefined && this.#pausedFor === this.#uptimeDeadline;
+  }
+
+  /** Makes the watchdog check its deadline now. Its own timer stands still during a suspension. */
+  wake(): void {
+    if (this.#file !== undefined) this.#child.stdin?.write("\n");
+  }
+
   /**
    * Moves the deadline (monotonic) to a later or an earlier time. The watchdog can read it as soon
    * as this returns. Infinity lets the group run as long as this process does.
@@ -86,7 +105,7 @@ export class ChildWatchdog {
     if (deadlineMs === this.#deadlineMs) return;
     const isEarlier = deadlineMs < this.#deadlineMs;
     this.#deadlineMs = deadlineMs;
-    this.#write(() => this.#formatDeadline(), isEarlier);
+    this.#write(() => this.#convertDeadline(), isEarlier);
   }
 
   /**
@@ -98,14 +117,16 @@ export class ChildWatchdog {
     this.#child.stdin?.end();
   }
 
-  /** Returns the current deadline as a `deadlineRecord`, converted to the machine's uptime. */
-  #formatDeadline(): string {
+  /** Converts the current deadline to the machine's uptime, and returns it as a `deadlineRecord`. */
+  #convertDeadline(): string {
+    this.#uptimeDeadline = undefined;
     if (this.#deadlineMs === Infinity) return deadlineRecord("forever");
     // Read the uptime first: if this process freezes between the two lines, the deadline comes out
     // too early, never too late.
     const uptime = uptimeHundredths();
     const leftMs = this.#deadlineMs - this.#clock.monotonicMs();
-    return deadlineRecord(Math.max(0, uptime + Math.floor(leftMs / 10)));
+    this.#uptimeDeadline = Math.max(0, uptime + Math.floor(leftMs / 10));
+    return deadlineRecord(this.#uptimeDeadline);
   }
 
   /**
@@ -116,7 +137,7 @@ export class ChildWatchdog {
     if (this.#file === undefined) return;
     try {
       writeSync(this.#file, record(), 0);
-      if (mustWake) this.#child.stdin?.write("\n");
+      if (mustWake) this.wake();
     } catch {
       // The watchdog keeps the previous deadline. If that is too late, it must kill now.
       if (mustWake) this.#child.stdin?.end();

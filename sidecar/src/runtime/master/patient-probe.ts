@@ -1,5 +1,5 @@
 /**
- * Keeps the kubelet's probes from failing only because the master waits for barriers.
+ * Keeps the kubelet's probes from failing only because the master waits for barriers or is paused.
  *
  * The kubelet gives a probe one second by default, and knows nothing of barriers. So while a probe
  * is queued in a master that waits for barriers, the sidecar excuses it: it tells the kubelet that
@@ -8,6 +8,7 @@
 import type { Clock } from "../../base/clock.ts";
 import { CANCELLED, Scope } from "../../base/concurrency/scope.ts";
 import type { Health, HealthProbe } from "../../member/health.ts";
+import type { MasterClock } from "../../member/rules/master-clock.ts";
 import type { Stopwatch } from "../../member/rules/stopwatch.ts";
 
 /** When an unanswered probe may be excused. This is well within the kubelet's shortest timeout. */
@@ -16,14 +17,17 @@ const EXCUSE_AFTER_MS = 400;
 /** The success that the kubelet gets while a probe must not fail yet. */
 export const STARTING: Health = { ok: true, reason: "the master is not running or still starting" };
 const EXCUSED: Health = { ok: true, reason: "the master is waiting for barriers" };
+/** The success that the kubelet gets during a pause, because a restart would not end it. */
+export const PAUSED: Health = { ok: true, reason: "the master is paused" };
 
 /** What is needed to tell a slow master from one that waits for barriers. */
 export interface PatienceDeps {
   readonly clock: Clock;
+  readonly masterClock: Pick<MasterClock, "monotonicMs" | "isPaused">;
   readonly stopwatch: () => Stopwatch;
   /** How long the master may take to answer, not counting its waits for barriers. */
   readonly timeoutMs: number;
-  /** Returns when the master last passed a health check that barriers had delayed (monotonic). */
+  /** Returns when the master last passed a check that barriers had delayed, by `masterClock`. */
   readonly lateAnswerMs: () => number;
 }
 
@@ -53,11 +57,12 @@ export class PatientProbe {
    * Answers one call of the kubelet. Probes the master, or keeps waiting for an earlier request
    * that has not timed out, and returns the master's answer.
    *
-   * After 400 ms without an answer, returns a success if the master `isStarting`, or if it has
-   * mostly waited for barriers and the previous request didn't fail. Rejects when `signal` aborts.
+   * After 400 ms without an answer, returns a success if the master `isStarting` or is paused, or
+   * if it has mostly waited for barriers and the previous request didn't fail. Rejects when
+   * `signal` aborts.
    */
   async check(signal: AbortSignal, isStarting = false): Promise<Health> {
-    const { clock, timeoutMs } = this.#deps;
+    const { clock, masterClock, timeoutMs } = this.#deps;
     if ((this.#pending?.stopwatch.ownMs ?? 0) >= timeoutMs) {
       this.#isFailing = true;
       this.close();
@@ -71,6 +76,7 @@ export class PatientProbe {
         const health = await Promise.race([answer, clock.sleep(EXCUSE_AFTER_MS, call.signal)]);
         if (health !== undefined) return health;
         if (isStarting) return STARTING;
+        if (masterClock.isPaused) return PAUSED;
         if (!this.#isFailing && stopwatch.wasMostlyHeld && stopwatch.ownMs < timeoutMs) {
           return EXCUSED;
         }
@@ -126,11 +132,11 @@ export class PatientCommand {
    * delayed.
    */
   recordStart(): void {
-    const { clock, lateAnswerMs, stopwatch } = this.#deps;
+    const { masterClock, lateAnswerMs, stopwatch } = this.#deps;
     // A command that was cut short never shows whether the master would have answered. So a delayed
     // health check that has passed in the meantime counts as a success.
     const silenceMs = this.#silence?.elapsedMs ?? 0;
-    if (clock.monotonicMs() - lateAnswerMs() < silenceMs) this.recordSuccess();
+    if (masterClock.monotonicMs() - lateAnswerMs() < silenceMs) this.recordSuccess();
 
     this.#run = stopwatch();
     this.#silence ??= this.#run;

@@ -2,7 +2,7 @@ import type { Clock } from "../../base/clock.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { WatchdogClient } from "./watchdog-client.ts";
-import { errorOf, killAll, lockOutAndKill, masterProcesses } from "./container-kill.ts";
+import { errorOf, killAll, lockOutAndKill, masterProcesses } from "./container-signals.ts";
 import {
   containerProcesses,
   inOtherContainers,
@@ -19,6 +19,7 @@ import type { LockHolder } from "../proc/lock-holders.ts";
 import { heldElsewhere } from "../master/lock-probe.ts";
 import type {
   Master,
+  MasterDeadlines,
   MasterExit,
   MasterUsage,
   Placement,
@@ -42,7 +43,12 @@ export interface ContainerMasterDeps {
   readonly table: ProcessTable;
   readonly watchdog: Pick<
     WatchdogClient,
-    "extend" | "reportMasterStopped" | "untilAcknowledged" | "untilMs" | "unavailableReason"
+    | "checkAnswers"
+    | "extend"
+    | "reportMasterStopped"
+    | "untilAcknowledged"
+    | "untilMs"
+    | "unavailableReason"
   >;
 }
 
@@ -92,6 +98,8 @@ export class ContainerMaster implements Master {
   #isStarting = false;
   /** No process of the master is left, and none may open a database. */
   #isIdle = false;
+  /** How long the watchdog may take to answer once the master's deadline has passed. */
+  #answerMs = 0;
 
   constructor(deps: ContainerMasterDeps) {
     this.#deps = deps;
@@ -160,12 +168,13 @@ export class ContainerMaster implements Master {
   }
 
   /**
-   * Asks the watchdog to move the time at which it kills the master to `fromMs` (monotonic) plus
-   * `leaseMs`. Does nothing unless the master is starting or running.
+   * Asks the watchdog to move the time at which it pauses the master. Does nothing unless the
+   * master is starting or running.
    */
-  extend(fromMs: number, leaseMs: number): void {
+  extend({ stopMs, deadMs }: MasterDeadlines): void {
     if (this.#run === undefined && !this.#isStarting) return;
-    this.#deps.watchdog.extend(fromMs + leaseMs);
+    this.#answerMs = deadMs - stopMs;
+    this.#deps.watchdog.extend(stopMs);
   }
 
   /**
@@ -376,17 +385,19 @@ export class ContainerMaster implements Master {
   }
 
   /**
-   * Polls the master's processes until this run is over. Records their exit, and kills them if the
-   * watchdog's deadline passes. Logs errors, and never rejects.
+   * Polls the master's processes until this run is over. Records their exit, and kills them if
+   * their deadline has passed and the watchdog doesn't answer. Logs errors, and never rejects.
    */
   async #watchProcesses(run: Run): Promise<void> {
-    const { clock, logger, watchdog } = this.#deps;
+    const { clock, logger } = this.#deps;
     const never = new AbortController().signal;
     let isLogged = false;
+    let isUnguarded = false;
     while (this.#run === run) {
       try {
-        const isPastDeadline = clock.monotonicMs() >= watchdog.untilMs;
-        const hasStopped = isPastDeadline ? this.#killAfterDeadline() : this.#trackProcesses(run);
+        isUnguarded ||= !(await this.#checkGuarded());
+        if (this.#run !== run) return;
+        const hasStopped = isUnguarded ? this.#killAfterDeadline() : this.#trackProcesses(run);
         if (hasStopped) return;
         isLogged = false;
       } catch (error) {
@@ -400,6 +411,13 @@ export class ContainerMaster implements Master {
       }
       await pause(clock, run.processes.length === 0 ? openCheckIntervalMs : checkIntervalMs, never);
     }
+  }
+
+  /** Returns whether the master may still run, or else the watchdog is there to keep it paused. */
+  async #checkGuarded(): Promise<boolean> {
+    const { clock, watchdog } = this.#deps;
+    if (clock.monotonicMs() < watchdog.untilMs) return true;
+    return await watchdog.checkAnswers(this.#answerMs).catch(() => false);
   }
 
   /**
@@ -420,7 +438,7 @@ export class ContainerMaster implements Master {
     const cause = killError ?? lockoutError;
     logger.error(
       { ...(cause === undefined ? {} : { err: cause }), processes: killed.length },
-      "The watchdog did not acknowledge a longer lease in time, killing the master",
+      "The master's deadline has passed and the watchdog doesn't answer, killing the master",
     );
     return false;
   }

@@ -16,7 +16,7 @@ import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { afterEach, beforeEach, expect, jest, test } from "@jest/globals";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { ContainerMaster } from "./container-master.ts";
-import { lockOutAndKill, masterProcesses } from "./container-kill.ts";
+import { lockOutAndKill, masterProcesses } from "./container-signals.ts";
 import { Gate } from "./gate.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
 import { LinuxProcessTable } from "./process-table.ts";
@@ -74,6 +74,7 @@ function containerMaster(
     table,
     watchdog: {
       extend: () => undefined,
+      checkAnswers: async () => true,
       untilAcknowledged: async () => undefined,
       reportMasterStopped: () => undefined,
       untilMs: Infinity,

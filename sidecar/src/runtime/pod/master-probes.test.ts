@@ -21,6 +21,7 @@ const probes: readonly MasterProbe[] = [
 let nowMs: number;
 let cpuMs: number;
 let isServing: boolean;
+let isPaused: boolean;
 let isHealthy: boolean;
 let asked: HealthCheck[];
 let master: MasterProbes;
@@ -28,6 +29,7 @@ beforeEach(() => {
   nowMs = 0;
   cpuMs = 0;
   isServing = false;
+  isPaused = false;
   isHealthy = false;
   asked = [];
   master = makeProbes();
@@ -37,6 +39,12 @@ function makeProbes(changes: Partial<ConstructorParameters<typeof MasterProbes>[
   return new MasterProbes({
     startCount: () => 1,
     clock: Object.assign(new SystemClock(), { monotonicMs: () => nowMs }),
+    masterClock: {
+      monotonicMs: () => nowMs,
+      get isPaused() {
+        return isPaused;
+      },
+    },
     probes,
     isProcessHeld: true,
     stopwatch: () => new Stopwatch({ monotonicMs: () => nowMs }),
@@ -157,5 +165,22 @@ test.each([true, false])(
     expect(await succeeds("liveness")).toBe(true);
     nowMs += 20_000;
     expect(await succeeds("liveness")).toBe(false);
+  },
+);
+
+test.each([true, false])(
+  "no probe fails during a pause (held process: %s)",
+  async (isProcessHeld) => {
+    master = makeProbes({ isProcessHeld });
+    const check = () => master.check("liveness", "10.0.0.1", new AbortController().signal);
+    isServing = true;
+    await check();
+    nowMs = 3_600_000;
+    expect(await check()).toMatchObject({ ok: false });
+
+    isPaused = true;
+    expect([(await check())?.ok, master.decideIfMayFail("liveness")]).toEqual([true, false]);
+    isPaused = false;
+    expect(await check()).toMatchObject({ ok: false });
   },
 );

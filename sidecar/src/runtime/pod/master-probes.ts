@@ -5,6 +5,7 @@ import type { Stopwatch } from "../../member/rules/stopwatch.ts";
 import { checkOfProbe } from "../master/health-probes.ts";
 import {
   PatientCommand,
+  PAUSED,
   PatientProbe,
   STARTING,
   type PatienceDeps,
@@ -47,7 +48,7 @@ interface MasterProbesDeps extends PatienceDeps {
 
 /**
  * Answers the kubelet's probes of the master's container. The time that the master waits for
- * barriers doesn't count against it (patient-probe.ts).
+ * barriers or is paused doesn't count against it (patient-probe.ts).
  *
  * With `gate: HoldProcess`, all probes succeed until the master serves. By the time the master
  * starts, the kubelet has long finished the startup probe and `initialDelaySeconds`, so this class
@@ -56,7 +57,7 @@ interface MasterProbesDeps extends PatienceDeps {
  */
 export class MasterProbes {
   readonly #deps: MasterProbesDeps;
-  /** When a probe first found the master serving (monotonic). Undefined while it doesn't serve. */
+  /** When a probe first found the master serving, by its clock. Undefined while it doesn't serve. */
   #serving: { readonly sinceMs: number; readonly limit: StartLimit } | undefined;
   /** With `HoldProcess`: the grace period is over, so startup and liveness probes may fail. */
   #hasStarted = false;
@@ -83,6 +84,7 @@ export class MasterProbes {
     const { probes, probeOf } = this.#deps;
     const probe = probes.find((each) => each.type === type);
     if (probe?.port === undefined) return undefined;
+    if (this.#deps.masterClock.isPaused) return PAUSED;
     const mayFail = this.decideIfMayFail(type);
     if (this.#serving === undefined && !mayFail) return STARTING;
 
@@ -123,13 +125,14 @@ export class MasterProbes {
    * Returns whether a failure of this probe may be reported to the kubelet now. With `gate:
    * HoldProcess`, no probe may fail until the master serves, and then only the readiness probe may
    * until the time to start is over. With the other gates, only the liveness probe gets a time to
-   * start, and the others may always fail.
+   * start, and the others may always fail. No probe may fail while the master is paused.
    *
    * It also keeps track of that time. With `gate: HoldProcess`, the first call that finds the
    * master serving starts the clock, and a call that doesn't resets it and cancels pending probes.
    */
   decideIfMayFail(type: ProbeType): boolean {
-    const { clock, isServing, startupTimeoutMs, probes, usage, stopwatch } = this.#deps;
+    const { masterClock, isServing, startupTimeoutMs, probes, usage, stopwatch } = this.#deps;
+    if (masterClock.isPaused) return false;
     if (!this.#deps.isProcessHeld) return type !== "liveness" || this.#checkStartGrace();
     if (!isServing()) {
       for (const probe of this.#probes.values()) probe.close();
@@ -140,7 +143,7 @@ export class MasterProbes {
       return false;
     }
 
-    const nowMs = clock.monotonicMs();
+    const nowMs = masterClock.monotonicMs();
     // A start can wait for one barrier for hours, as in a first upload. Its time begins afterward.
     if (!this.#hasStarted && stopwatch().isHeld) this.#serving = undefined;
     this.#serving ??= { sinceMs: nowMs, limit: new StartLimit(usage, nowMs, stopwatch()) };

@@ -34,7 +34,7 @@ const TIME_WAIT_MS = 60_000;
 
 const NOT_READY = "the kubelet reports that its container is not ready";
 
-/** What a `ServingCheck` uses. */
+/** What a `ServingCheck` uses. Its `clock` must be the member's `masterClock`. */
 export interface ServingCheckDeps extends TaskDeps {
   readonly member: Pick<
     Member,

@@ -30,12 +30,12 @@ interface PendingDeadline {
 }
 
 /**
- * The sidecar's connection to the watchdog, a separate process that kills the master unless the
+ * The sidecar's connection to the watchdog, a separate process that pauses the master unless the
  * sidecar extends the deadline in time. So no master outlives its lease when the sidecar hangs, is
  * stopped or dies.
  *
- * Only acknowledged deadlines count. The master may run until `untilMs`, and then both the sidecar
- * and the watchdog kill it.
+ * Only acknowledged deadlines count. The master may run until `untilMs`. After that, the sidecar
+ * kills it unless the watchdog keeps answering, and so keeps it paused.
  */
 export class WatchdogClient {
   readonly #socket: string;
@@ -62,6 +62,8 @@ export class WatchdogClient {
   /** Why there is no connection. Empty while connected, and before the first attempt. */
   #disconnectReason = "";
   #wasConnected = false;
+  /** How many messages the watchdog has acknowledged, on all connections. */
+  #acknowledgements = 0;
 
   /**
    * Creates a client for the watchdog at the Unix socket `socket`, without connecting yet. `onPeer`
@@ -136,7 +138,7 @@ export class WatchdogClient {
   }
 
   /**
-   * Sends the watchdog a new time (monotonic) at which to kill the master, without waiting for the
+   * Sends the watchdog a new time (monotonic) at which to pause the master, without waiting for the
    * answer. A later deadline counts once it is acknowledged, and an earlier one at once. Only logs
    * a failure.
    */
@@ -148,10 +150,10 @@ export class WatchdogClient {
     try {
       this.#send();
     } catch (error) {
-      // Nothing is acknowledged, so the master is killed at the previous deadline.
+      // Nothing is acknowledged, so the master is paused at the previous deadline.
       this.#logger.error(
         { err: error },
-        `Can't extend the watchdog's deadline, so the master will be killed at the previous one: ${messageOf(error)}`,
+        `Can't extend the watchdog's deadline, so the master will be paused at the previous one: ${messageOf(error)}`,
       );
     }
   }
@@ -172,6 +174,25 @@ export class WatchdogClient {
         while (!isAcknowledged()) await this.#changes.wait(signal);
       },
     );
+  }
+
+  /**
+   * Sends the current deadline again, which also wakes the watchdog, and returns whether the
+   * watchdog acknowledges a message within `ms`. Throws if the uptime can't be read.
+   */
+  async checkAnswers(ms: number): Promise<boolean> {
+    const before = this.#acknowledgements;
+    const hasAnswered = (): boolean => this.#acknowledgements > before;
+    this.#send();
+    // Wait in two halves, because after a stall of this process a timer fires before an answer that
+    // has already arrived is read.
+    for (let half = 0; half < 2; half++) {
+      const limit = { clock: this.#clock, ms: ms / 2, what: "the watchdog's answer" };
+      await withDeadline(limit, async (signal) => {
+        while (!hasAnswered()) await this.#changes.wait(signal);
+      }).catch(() => undefined);
+    }
+    return hasAnswered();
   }
 
   /**
@@ -284,6 +305,7 @@ export class WatchdogClient {
 
     const acknowledged = line === "ok" ? this.#pending.shift() : undefined;
     if (acknowledged === undefined) return;
+    this.#acknowledgements += 1;
     this.#untilMs = acknowledged.deadlineMs;
     this.#changes.notify();
   }

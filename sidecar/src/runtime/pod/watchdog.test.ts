@@ -3,6 +3,7 @@ import {
   mkdirSync,
   mkdtempSync,
   openSync,
+  readFileSync,
   rmSync,
   statSync,
   writeFileSync,
@@ -17,6 +18,7 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import type { Logger } from "../../base/logger.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { uptimeHundredths } from "../../base/system/uptime.ts";
+import { parseStat } from "../proc/processes.ts";
 import { WatchdogClient } from "./watchdog-client.ts";
 import { LinuxProcessTable } from "./process-table.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
@@ -136,9 +138,11 @@ async function master(): Promise<ChildProcess> {
 }
 
 const isDead = (child: ChildProcess): boolean => child.signalCode === "SIGKILL";
+const isPaused = ({ pid }: ChildProcess): boolean =>
+  parseStat(readFileSync(`/proc/${pid}/stat`, "latin1"))?.state === "T";
 const isLockedOut = (): boolean => statSync(join(path, "LOCK")).isDirectory();
 
-test("the master is killed and locked out at the acknowledged deadline", async () => {
+test("the master stays paused from the acknowledged deadline until a later one", async () => {
   await start();
   const client = sidecar();
   expect(client.untilMs).toBe(-Infinity);
@@ -149,14 +153,59 @@ test("the master is killed and locked out at the acknowledged deadline", async (
   const deadlineMs = clock.monotonicMs() + SHORT_MS;
   client.extend(deadlineMs);
   expect(client.untilMs).toBe(deadlineMs);
-  expect(isDead(child)).toBe(false);
-  await until("it is killed", () => isDead(child));
+  expect(isPaused(child)).toBe(false);
+  await until("it is paused", () => isPaused(child));
   expect(clock.monotonicMs()).toBeGreaterThan(deadlineMs - 100);
-  expect(isLockedOut()).toBe(true);
-  expect(errors.join()).toContain("did not extend the lease in time");
+  expect(await client.checkAnswers(20_000)).toBe(true);
+
+  child.kill("SIGCONT");
+  await until("it is paused again", () => isPaused(child));
+  client.extend(laterMs);
+  await until("it continues", () => !isPaused(child));
+  expect([isLockedOut(), errors]).toEqual([false, []]);
 });
 
-test("a watchdog that isn't permitted to kill the master does not report it as killed", async () => {
+/** Starts a watchdog and a master, and lets the master's deadline pass. */
+async function pausedMaster() {
+  const started = await start();
+  const client = sidecar();
+  const laterMs = clock.monotonicMs() + LONG_MS;
+  client.extend(laterMs);
+  await client.untilAcknowledged(laterMs);
+  client.extend(clock.monotonicMs());
+  // It opens its database only during the pause.
+  const child = await master();
+  await until("it is paused", () => isPaused(child));
+  return { ...started, client, child };
+}
+
+test("a paused master that exits can't open its databases again", async () => {
+  const { child } = await pausedMaster();
+  child.kill("SIGKILL");
+  await until("it is locked out", isLockedOut);
+  expect(errors).toEqual([]);
+});
+
+test("a paused master is killed when its sidecar is lost", async () => {
+  const { client, child } = await pausedMaster();
+  client.close();
+  await until("it is killed", () => isDead(child));
+  expect(isLockedOut()).toBe(true);
+});
+
+test("a new watchdog continues a master that it has not paused itself", async () => {
+  const child = await master();
+  child.kill("SIGSTOP");
+  await until("it is paused", () => isPaused(child));
+  const client = sidecar();
+  client.extend(clock.monotonicMs() + LONG_MS);
+  expect(await client.checkAnswers(100)).toBe(false);
+  await start();
+  await until("it continues", () => !isPaused(child));
+  expect(isDead(child)).toBe(false);
+});
+
+test("a watchdog that isn't permitted to signal the master tries to kill it, and says that it can't", async () => {
   const { table } = await start();
   const client = sidecar();
   const laterMs = clock.monotonicMs() + LONG_MS;
@@ -172,11 +221,11 @@ test("a watchdog that isn't permitted to kill the master does not report it as k
   const [first] = errors;
 
   table.signal = signal;
-  await until("it is killed", () => isDead(child));
+  await until("it is paused", () => isPaused(child));
   expect(first).toMatch(/^Can't kill the master/);
 });
 
-test("a watchdog that has stalled reads all waiting deadlines before it kills", async () => {
+test("a watchdog that has stalled reads all waiting deadlines before it pauses", async () => {
   const { suspend } = await start();
   const client = sidecar();
   const firstMs = clock.monotonicMs() + LONG_MS;
@@ -188,7 +237,7 @@ test("a watchdog that has stalled reads all waiting deadlines before it kills", 
   suspend(2 * LONG_MS);
   await client.untilAcknowledged(firstMs + 2 * LONG_MS);
   await clock.sleep(50);
-  expect([isDead(child), isLockedOut()]).toEqual([false, false]);
+  expect([isPaused(child), isLockedOut()]).toEqual([false, false]);
 });
 
 test("a start waits for no deadline that was taken back", async () => {
@@ -202,7 +251,7 @@ test("a start waits for no deadline that was taken back", async () => {
   expect(client.untilMs).toBe(laterMs - LONG_MS);
 });
 
-test("after a suspension that lasts past the deadline the master is killed at once", async () => {
+test("after a suspension that lasts past the deadline the master is paused at once", async () => {
   const { suspend } = await start();
   const client = sidecar();
   const laterMs = clock.monotonicMs() + LONG_MS;
@@ -210,8 +259,8 @@ test("after a suspension that lasts past the deadline the master is killed at on
   await client.untilAcknowledged(laterMs);
   const child = await master();
   suspend(LONG_MS);
-  await until("it is killed", () => isDead(child));
-  expect(isLockedOut()).toBe(true);
+  await until("it is paused", () => isPaused(child));
+  expect(isDead(child)).toBe(false);
 });
 
 test("an extended master lives on, and is killed at once when its sidecar is lost", async () => {

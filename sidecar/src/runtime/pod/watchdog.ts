@@ -1,6 +1,6 @@
 import { clearTimeout, setImmediate, setTimeout } from "node:timers";
 import type { Duplex } from "node:stream";
-import { killAll, lockOutAndKill, masterProcesses } from "./container-kill.ts";
+import { ContainerPause, killAll, lockOutAndKill, masterProcesses } from "./container-signals.ts";
 import { readLines } from "./socket-lines.ts";
 import type { ProcessTable } from "./process-table.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
@@ -29,11 +29,12 @@ export interface WatchdogDeps {
 }
 
 /**
- * Kills the master if its sidecar is dead or late (docs/protocol.md#keeping-a-master-from-running).
- * The sidecar connects, and either keeps extending a deadline or reports that no master runs. The
- * watchdog locks the databases and kills every process that holds a `LOCK` in these cases:
+ * Pauses the master while its sidecar is late, and kills it if the sidecar is dead
+ * (docs/protocol.md#keeping-a-master-from-running). The sidecar connects, and either keeps
+ * extending a deadline or reports that no master runs. The master is paused for as long as that
+ * deadline is in the past. The watchdog locks the databases and kills every process that holds a
+ * `LOCK` in these cases:
  *
- * - The deadline passes.
  * - The connection ends while a master may run.
  * - No sidecar reports within a second after the watchdog starts.
  *
@@ -44,18 +45,20 @@ export class Watchdog {
   readonly #connections = new Set<Duplex>();
   /** The connection that sent the last valid deadline or `stopped`. */
   #sidecar: Duplex | undefined;
-  /** When to kill the master, in hundredths of a second of the machine's uptime. */
+  readonly #pause: ContainerPause;
+  /** When to pause the master, in hundredths of a second of the machine's uptime. */
   #deadline = Infinity;
   #waitForSidecarUntilMs = performance.now() + firstMessageMsMax;
   /** The databases may be unlocked, because the sidecar's last message allowed a master to run. */
   #mayBeOpen = false;
   #mayExit = false;
   #timer: NodeJS.Timeout | undefined;
-  #isReadingBeforeKill = false;
+  #isReadingBeforePause = false;
 
   /** Starts the watchdog. It kills a running master unless a sidecar reports within a second. */
   constructor(deps: WatchdogDeps) {
     this.#deps = deps;
+    this.#pause = new ContainerPause(deps.lockout, deps.table);
     this.#enforceDeadline();
   }
 
@@ -119,6 +122,7 @@ export class Watchdog {
     this.#sidecar = from;
     this.#deadline = deadline;
     this.#mayBeOpen = line !== "stopped";
+    if (!this.#mayBeOpen) this.#pause.forget();
     from.write("ok\n");
     this.#enforceDeadline();
   }
@@ -131,50 +135,66 @@ export class Watchdog {
   }
 
   /**
-   * Kills the master if its deadline or the wait for a sidecar has run out, and schedules the next
-   * check. Exits instead if `exitWhenIdle` was called and nothing is left to guard. `readUntil` is
-   * an uptime up to which all of the sidecar's messages have been read.
+   * Pauses or continues the master as its deadline says, kills it if the wait for a sidecar has run
+   * out, and schedules the next check. Exits instead if `exitWhenIdle` was called and nothing is
+   * left to guard. `readUntil` is an uptime up to which all of the sidecar's messages have been
+   * read.
    */
   #enforceDeadline(readUntil = -Infinity): void {
     clearTimeout(this.#timer);
-    const leftMs =
-      this.#sidecar === undefined
-        ? this.#waitForSidecarUntilMs - performance.now()
-        : (this.#deadline - this.#deps.uptime()) * 10;
+    const hasSidecar = this.#sidecar !== undefined;
+    const leftMs = hasSidecar
+      ? (this.#deadline - this.#deps.uptime()) * 10
+      : this.#waitForSidecarUntilMs - performance.now();
     if (leftMs > 0) {
       if (leftMs < Infinity) {
         this.#timer = setTimeout(() => this.#enforceDeadline(), Math.min(leftMs, timerMsMax));
       }
+      if (hasSidecar) this.#signalOrKill("continue");
       return;
     }
 
-    if (this.#sidecar !== undefined && this.#deadline > readUntil) return this.#readBeforeKill();
-    const isGone = this.#killMaster();
+    if (hasSidecar) {
+      if (this.#deadline > readUntil) return this.#readBeforePause();
+      this.#signalOrKill("pause");
+      this.#timer = setTimeout(() => this.#enforceDeadline(), checkIntervalMs);
+      return;
+    }
+
+    const isGone = this.#killMaster("its sidecar is dead or silent");
     if (isGone && this.#mayExit && this.#connections.size === 0) {
       this.#deps.exit();
       return;
     }
 
     // A kubelet restarts containers, so this repeats until a sidecar sends the next message.
-    const isIdle = isGone && this.#sidecar === undefined;
     this.#timer = setTimeout(
       () => this.#enforceDeadline(),
-      isIdle ? idleCheckIntervalMs : checkIntervalMs,
+      isGone ? idleCheckIntervalMs : checkIntervalMs,
     );
+  }
+
+  /** Pauses or continues the master, and kills it if that fails. */
+  #signalOrKill(action: "pause" | "continue"): void {
+    try {
+      this.#pause[action]();
+    } catch (error) {
+      this.#killMaster(`the watchdog can't ${action} it (${String(error)})`);
+    }
   }
 
   /**
    * Lets the event loop read the sockets, and then checks the deadline again. If this process was
    * stalled, a later deadline may be waiting there.
    */
-  #readBeforeKill(): void {
-    if (this.#isReadingBeforeKill) return;
-    this.#isReadingBeforeKill = true;
+  #readBeforePause(): void {
+    if (this.#isReadingBeforePause) return;
+    this.#isReadingBeforePause = true;
     const uptime = this.#deps.uptime();
     // The event loop polls the sockets between the two callbacks.
     setImmediate(() =>
       setImmediate(() => {
-        this.#isReadingBeforeKill = false;
+        this.#isReadingBeforePause = false;
         this.#enforceDeadline(uptime);
       }),
     );
@@ -185,16 +205,12 @@ export class Watchdog {
    * Returns true if it found no process and nothing failed, and false if it must be called again.
    * Logs errors instead of throwing them.
    */
-  #killMaster(): boolean {
+  #killMaster(reason: string): boolean {
     const { lockout, table, logError } = this.#deps;
-    const reason =
-      this.#sidecar === undefined
-        ? "its sidecar is dead or silent"
-        : "the sidecar did not extend the lease in time";
     try {
       // If the databases were never opened here, leave the volume alone: it may still be in use by
       // another pod, which our sidecar waits for.
-      const running = masterProcesses([], lockout, table);
+      const running = masterProcesses(this.#pause.processes, lockout, table);
       if (!this.#mayBeOpen && running.length === 0) return true;
 
       // Kill before the lockout, because the lockout writes to a disk that may hang.

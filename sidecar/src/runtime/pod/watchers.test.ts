@@ -69,6 +69,7 @@ function kubelet({ clock }: Machine, probe: (signal: AbortSignal) => Promise<boo
 
 const patience = ({ clock, member }: Machine) => ({
   clock,
+  masterClock: member.masterClock,
   stopwatch: () => member.stopwatch(),
   timeoutMs: 2000,
   lateAnswerMs: () => member.lateAnswerMs,

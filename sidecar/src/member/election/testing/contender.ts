@@ -32,7 +32,7 @@ export class LogContender {
   readonly #stop = new AbortController();
   #epochWriter: EpochWriter | undefined;
   #writer: LogWriter | undefined;
-  leads = false;
+  #isInTerm = false;
   provenUntilMs: number | undefined;
   deadMs: number | undefined;
   ended: LeadershipEnd | undefined;
@@ -47,6 +47,11 @@ export class LogContender {
     this.name = life.name;
     this.#life = life;
     this.election = election;
+  }
+
+  get leads(): boolean {
+    const nowMs = this.#life.clock.monotonicMs() - this.#life.bootMs;
+    return this.#isInTerm && nowMs < (this.provenUntilMs ?? Infinity);
   }
 
   stand(): void {
@@ -137,7 +142,7 @@ export class LogContender {
 
   async #lead(writer: LogWriter): Promise<void> {
     this.wins += 1;
-    this.leads = true;
+    this.#isInTerm = true;
     this.#writer = writer;
     this.#epochWriter = new EpochWriter(writer, () => this.election.updateDeadlines());
     this.ended = await this.election.lead(
@@ -146,14 +151,14 @@ export class LogContender {
         mayRenew: () => this.mayRenew,
         grant: () => this.#grant,
         hasTails: () => this.hasTails,
-        onDeadlines: (_fromMs, untilMs, deadMs) => {
-          this.provenUntilMs = untilMs - this.#life.bootMs;
+        onDeadlines: ({ stopMs, deadMs }) => {
+          this.provenUntilMs = stopMs - this.#life.bootMs;
           this.deadMs = deadMs - this.#life.bootMs;
         },
       },
       this.#stop.signal,
     );
-    this.leads = false;
+    this.#isInTerm = false;
   }
 }
 

@@ -7,7 +7,7 @@ export interface Contender {
   readonly election: Election;
   /** Joins the election and leads when it wins. */
   stand(): void;
-  /** True from a won claim to the end of `lead`. */
+  /** True from a won claim to the end of `lead`, except while its deadline has passed. */
   readonly leads: boolean;
   /** On the world's clock; undefined before the first renewal. */
   readonly provenUntilMs: number | undefined;
@@ -90,14 +90,29 @@ export function electionContract(name: string, make: () => ElectionWorld): void 
       expect(a.provenUntilMs).toBeGreaterThan(world.nowMs);
     });
 
-    test("a leader that can't renew ends before another one leads", async () => {
+    test("a leader that can't renew pauses before another one leads, and ends when it learns of that", async () => {
       await led();
       a.cutOff(true);
       await world.until(() => !a.leads, world.leaseMs);
-      expect(a.ended?.reason).toBe("LeaseLost");
       expect(leaders()).toEqual([]);
       await world.until(() => leaders().length === 1, 2 * world.leaseMs);
       expect(world.nowMs).toBeGreaterThan(a.deadMs ?? Infinity);
+      expect(a.ended).toBeUndefined();
+
+      a.cutOff(false);
+      await world.until(() => a.leads || a.ended !== undefined, 2 * world.leaseMs);
+      expect(a.ended?.reason).toBe("Fenced");
+    });
+
+    test("a paused leader continues if no other one has taken over", async () => {
+      a.stand();
+      await world.until(() => a.leads);
+      a.cutOff(true);
+      await world.pass(2 * world.leaseMs);
+      expect(a.leads).toBe(false);
+      a.cutOff(false);
+      await world.until(() => a.leads, 2 * world.leaseMs);
+      expect([a.wins, a.ended]).toEqual([1, undefined]);
     });
 
     test("a frozen leader is replaced only after its master must be dead, and notices when it wakes", async () => {
@@ -107,15 +122,14 @@ export function electionContract(name: string, make: () => ElectionWorld): void 
       await world.until(() => b.leads || c.leads, 3 * world.leaseMs);
       expect(world.nowMs).toBeGreaterThan(deadMs);
       a.thaw();
-      await world.until(() => !a.leads, world.leaseMs);
-      expect(["LeaseLost", "Fenced"]).toContain(a.ended?.reason);
+      await world.until(() => a.leads || a.ended !== undefined, world.leaseMs);
+      expect(a.ended?.reason).toBe("Fenced");
     });
 
     test("a leader with an unhealthy master does not renew", async () => {
       await led();
       a.mayRenew = false;
       await world.until(() => !a.leads, world.leaseMs);
-      expect(a.ended?.reason).toBe("LeaseLost");
       await world.until(() => b.leads || c.leads, 2 * world.leaseMs);
     });
 

@@ -22,6 +22,7 @@ class StubMember implements ServedMember {
   readonly board = new RoleBoard(clock);
   readonly primary = { member: "alpha", epoch: 3 };
   readonly generation = undefined;
+  isPaused = false;
   readonly asked: unknown[] = [];
   barrierWork: (signal: AbortSignal) => Promise<Barrier> = () =>
     Promise.resolve({ position, waitedMs: 1.5 });
