@@ -330,7 +330,9 @@ export class LogChecker {
     if (this.#slots[slot]?.entry.header.kind === "claim") {
       throw new Violation("ClaimsAreKept", `${who} deleted the claim in slot ${slot}`);
     }
-    if (this.#slots[slot]?.entry.header.by !== undefined) {
+    const { by, kind } = this.#slots[slot]?.entry.header ?? {};
+    const isFirst = this.#slots[slot - 1]?.entry.header.by === undefined;
+    if (by !== undefined && (isFirst || kind === "release")) {
       throw new Violation(
         "ClaimsAreKept",
         `${who} deleted slot ${slot}, which ended another epoch`,

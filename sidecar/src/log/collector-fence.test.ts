@@ -1,6 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { bytesSource } from "../bucket/byte-source.ts";
 import { makeRecoveryWriter } from "./claim.ts";
+import type { Collector } from "./collector.ts";
 import { logKey } from "./format/entry.ts";
 import { MutableFileSet } from "./format/mutable-file-set.ts";
 import { Primary, graceMs, grow, keys, setUp } from "./testing/collector-harness.ts";
@@ -63,5 +64,37 @@ test.each(cells)(
     );
     const left = keys(store, "log/").filter((key) => key <= logKey(claim + 1));
     expect(left).toEqual([0, ...kept].map((slot) => logKey(slot)));
+  },
+);
+
+test.each([2, 1000])(
+  "of an uploaded backlog only the first entry stays, also if collectors change, with %i deletes per round",
+  async (deletesPerRound) => {
+    const { store, clock, primary: old } = setUp();
+    await old.claim();
+    await grow(old);
+    const next = new Primary(store, clock, "b");
+    await takeOver(old, next, 20);
+    const claim = next.writer.position.slot;
+    await grow(next);
+    const left = (): string[] => keys(store, "log/").filter((key) => key <= logKey(claim + 1));
+    const collect = async (collector: Collector): Promise<void> => {
+      for (let round = 0; round < 40; round++) {
+        await collector.runRound(never);
+        clock.spend(graceMs);
+      }
+    };
+
+    // No later trim records this one as executed, so the second collector repeats it.
+    await collect(next.collector({ deletesPerRound }));
+    const second = next.collector({ deletesPerRound });
+    await collect(second);
+    expect(left()).toHaveLength(22);
+
+    await grow(next);
+    await collect(second);
+    await collect(next.collector({ deletesPerRound }));
+    expect(left()).toEqual([0, claim - 20, claim - 1, claim].map((slot) => logKey(slot)));
+    await expect(old.append(draft("heartbeat"))).rejects.toMatchObject({ kind: "fenced" });
   },
 );

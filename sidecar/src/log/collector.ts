@@ -60,6 +60,8 @@ const UNREADABLE_MAX = 8;
 interface Fence {
   readonly first: number;
   readonly claim: number;
+  /** The slots among them that fence nobody, because they only continue the upload of a tail. */
+  readonly backlog: ReadonlySet<number>;
 }
 
 export interface CollectorDeps {
@@ -119,6 +121,8 @@ export class Collector {
   #nextSlot: number | undefined;
   /** The last result of `#findFence` that had a claim. */
   #fence: Fence | undefined;
+  /** The trimmed slots of `Fence.backlog` that are not queued yet, each with the slot of its trim. */
+  readonly #backlog = new Map<number, number>();
   /** The keys from unfinished trims that are deleted already. */
   readonly #deleted = new Set<string>();
   /** The monotonic time of the last listing of `tables/`. */
@@ -174,10 +178,11 @@ export class Collector {
     this.#warnIfClocksDiffer();
     this.#checkRefused();
 
-    const deleted = await this.#executeTrims(signal);
+    let deleted = await this.#executeTrims(signal);
     const trimmed = await this.#appendTrim(signal);
     // This starts the grace period of the new trim.
     this.#trackPendingTrims();
+    deleted += await this.#deleteBacklog(this.#config.deletesPerRound - deleted, signal);
     return { trimmed, deleted };
   }
 
@@ -504,15 +509,17 @@ export class Collector {
     if (trims[0] === undefined) return [];
     const { deletesPerRound: room, segmentSlots = SEGMENT_SLOTS } = this.#config;
     const throughSlot = Math.max(...trims.map((trim) => trim.throughSlot));
+    const lastTrim = Math.max(...trims.map((trim) => trim.slot));
 
     this.#nextSlot ??= await this.#firstSlotOf(trims[0], signal);
-    let fence: Fence = { first: -1, claim: -1 };
+    let fence: Fence = { first: -1, claim: -1, backlog: new Set() };
     for (; this.#nextSlot <= throughSlot && this.#deletionQueue.size < room; this.#nextSlot++) {
       const slot: number = this.#nextSlot;
       if (slot > fence.claim) fence = await this.#findFence(slot, signal);
       const first = slot - (slot % segmentSlots);
       this.#deletionQueue.set(segmentKey(first), first);
       if (slot < fence.first) this.#deletionQueue.set(logKey(slot), slot);
+      else if (fence.backlog.has(slot)) this.#backlog.set(slot, lastTrim);
     }
 
     const named = trims.flatMap((trim) => this.#namedKeysLeft(trim));
@@ -524,31 +531,55 @@ export class Collector {
   }
 
   /**
-   * Finds the next range of slots, at or after `slot`, that is never deleted: a claim, and the
-   * entries just before it with which another process ended the previous epoch. The range begins at
-   * the slot that the replaced primary would write next. If that slot were free again, a primary
-   * that was paused together with its clock could acknowledge a write that no one reads.
+   * Deletes at most `room` trimmed entries of tails that were uploaded after a failover, and
+   * returns their number.
+   *
+   * They wait until the log records their trim as executed. Until then a new primary would execute
+   * it again, and its `#findFence` could not reach the entry that fences the old primary across the
+   * gap. If the primary changes just before this step, the entries stay in the bucket.
+   */
+  async #deleteBacklog(room: number, signal: AbortSignal): Promise<number> {
+    const oldestPending = this.#deps.fileSet().trims[0]?.slot ?? Infinity;
+    const keys: string[] = [];
+    for (const [slot, trim] of this.#backlog) {
+      if (trim >= oldestPending || keys.length >= room) break;
+      this.#backlog.delete(slot);
+      this.#deletionQueue.set(logKey(slot), slot);
+      keys.push(logKey(slot));
+    }
+    await this.#delete(keys, signal);
+    return keys.length;
+  }
+
+  /**
+   * Finds the next range of slots, at or after `slot`, that must stay: a claim, and the entries
+   * just before it with which another process ended the previous epoch. The range begins at the
+   * slot that the replaced primary would write next. If that slot were free again, a primary that
+   * was paused together with its clock could acknowledge a write that no one reads. Only the
+   * `backlog` between the first of these entries and the release may go.
    *
    * Nothing shows who wrote a lost or unreadable entry, so the range includes a few of those too.
    * Both slots are Infinity if no claim follows. It reads the bucket only once for each claim.
    */
   async #findFence(slot: number, signal: AbortSignal): Promise<Fence> {
     const claim = this.#deps.fileSet().claims.find((each) => each >= slot);
-    if (claim === undefined) return { first: Infinity, claim: Infinity };
+    if (claim === undefined) return { first: Infinity, claim: Infinity, backlog: new Set() };
     if (this.#fence?.claim === claim) return this.#fence;
 
     let first = claim;
+    const uploads: number[] = [];
     for (let unreadable = 0; first > slot && unreadable < UNREADABLE_MAX; first--) {
       try {
         const entry = await this.#deps.reader.read(first - 1, signal);
         if (entry === undefined) unreadable++;
         else if (entry.header.by === undefined) break;
+        else if (entry.header.kind !== "release") uploads.push(first - 1);
       } catch (error) {
         if (!isUnusableObject(error)) throw error;
         unreadable++;
       }
     }
-    this.#fence = { first, claim };
+    this.#fence = { first, claim, backlog: new Set(uploads.slice(0, -1)) };
     return this.#fence;
   }
 

@@ -119,8 +119,8 @@ export function firstSlotNeededBy(kept: readonly SnapshotSummary[]): number {
  * Computes which slots and objects the next `trim` entry marks for deletion, or returns undefined
  * if there are none. It marks nothing while no snapshot is kept, or while the oldest kept one is
  * inside the retention window. It lists at most `TRIM_KEYS_MAX` objects, and never what the current
- * files or a kept snapshot need. Claims and entries with `by` may lie in its range of slots, but
- * are not deleted.
+ * files or a kept snapshot need. The entries that fence an old primary may lie in its range of
+ * slots, but the collector doesn't delete them.
  *
  * - An object that files have used is garbage once its last use ended at or before the oldest kept
  *   snapshot.
