@@ -85,7 +85,7 @@ const fields = {
 };
 
 const id = "0123456789abcdef".repeat(2);
-// A piece of version 0.4.0. The messages carry a piece as it is, and its format is part of the tail's.
+// A piece of version 0.4.0. The messages carry it as it is, and its format is part of the tail's.
 const ranges = Buffer.from(JSON.stringify([{ database: "db", first: "1", last: "2" }]));
 const piece = Buffer.concat([
   Buffer.of(ranges.length, 0, 0, 0),
