@@ -17,7 +17,10 @@ export const problemSources = {
     "The master fails, doesn't become healthy, or can't be kept from opening its databases.",
   ],
   Disk: ["Error", "The disk is damaged, rejects writes or doesn't answer."],
-  Log: ["Error", "Writing an entry to the log keeps failing, so no barrier succeeds."],
+  Log: [
+    "Error",
+    "Writing an entry to the log keeps failing. Barriers succeed only while the tails take the writes.",
+  ],
   Takeover: ["Error", "A standby could not take over if the primary failed now."],
   Election: ["Error", "The Kubernetes Lease can't be read, taken or renewed."],
   Successor: ["Error", "Two standbys have the same name, or a standby can't check its tail."],

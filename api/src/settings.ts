@@ -26,6 +26,8 @@ export const DEFAULTS = {
  * change at once.
  */
 export const RELOADED_SETTINGS = [
+  "barrier.maxBacklog",
+  "barrier.maxBacklogAge",
   "wal.maxDelay",
   "wal.maxRetained",
   "checkpoint.interval",
@@ -37,3 +39,12 @@ export const RELOADED_SETTINGS = [
   "failover.restartGrace",
   "logging.level",
 ] as const;
+
+/**
+ * The reloaded settings that the operator leaves out while they have these defaults. Version 0.4.0
+ * doesn't know them, so its operator never sends them, and its members never confirm them.
+ */
+export const OMITTED_DEFAULTS: Readonly<Record<string, string | undefined>> = {
+  "barrier.maxBacklog": DEFAULTS.barrier.maxBacklog,
+  "barrier.maxBacklogAge": undefined,
+};

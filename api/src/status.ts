@@ -79,6 +79,22 @@ export const shipSchema = z.object({
   uploadedBytes: z.number().optional(),
 });
 
+/**
+ * The acknowledged writes that only the primary and its successor have. The primary reports it
+ * while the bucket is unavailable or far behind.
+ */
+const backlog = z.object({
+  bytes: z.number(),
+  /** The limit: `barrier.maxBacklog`, or less if a disk or the successor's setting allows no more. */
+  maxBytes: z.number(),
+  /** The age of the oldest of these writes. */
+  ageSeconds: z.number(),
+  /** True if the bucket takes entries, so that the backlog is being uploaded. */
+  isUploading: z.boolean(),
+  /** The time until writes must wait, at their present rate and without uploads. Missing if never. */
+  roomSeconds: z.number().optional(),
+});
+
 /** Data on this disk that the log lacks. It stays until a person removes it. */
 const quarantines = z.object({
   count: z.number(),
@@ -227,6 +243,7 @@ export const statusSchema = z.object({
     .object({
       member: z.string().optional(),
       hasTails: z.boolean().optional(),
+      backlog: backlog.optional(),
       problem: z.object({ reason: z.string(), message: z.string() }).optional(),
       slowsWrites: z.boolean().optional(),
       isInOtherZone: z.boolean().optional(),
@@ -323,6 +340,8 @@ type AlwaysSent =
 export type StatusDocument = Status & { [Name in AlwaysSent]: NonNullable<Status[Name]> };
 /** The extra file whose upload keeps new writes from becoming durable. */
 export type AwaitedFile = z.output<typeof awaitedFile>;
+/** The acknowledged writes that only the two tails have, while the bucket lags behind them. */
+export type BacklogStatus = z.output<typeof backlog>;
 /** What a member last reported about itself, as an element of `MemberList`. */
 export type ClusterMember = z.output<typeof clusterMember>;
 /** The response of `GET /v1/members`. */

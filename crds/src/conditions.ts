@@ -7,7 +7,8 @@ export const conditionMeanings = {
   Ready: "A client can write through the Service.",
   PrimaryElected: "A member is primary.",
   Replicating: "All desired standbys are up to date and can take over.",
-  BucketReachable: "The primary can use the bucket. Without a primary, a standby can read it.",
+  BucketReachable:
+    "The primary can use the bucket, and has no backlog for it. Without a primary, a standby can read it.",
   AcknowledgedWritesDurable:
     "`OnSync` or `OnReply` protects the master's writes, or it calls the barrier.",
   Progressing: "A change is in progress, or is waiting to continue.",
@@ -37,8 +38,9 @@ export const phaseMeanings = {
   MemberFailing: "A member or its node has a problem.",
   MemberHalted: "A member waits for your decision.",
   WritesUnprotected: "Clients can write, but acknowledged writes can be lost.",
-  WritesNotDurable: "The primary's writes don't reach the bucket.",
-  BucketFailing: "The bucket can't be used, so new writes are not durable.",
+  WritesNotDurable: "The primary's writes reach neither the bucket nor the successor.",
+  BucketFailing:
+    "The bucket can't be used, or is far behind. Clients can write if `Ready` is `True`, but their writes are on two disks only.",
   NotServing: "There is a primary, but clients don't reach its master.",
   NoPrimary: "Clients can't write, because there is no primary.",
   WaitingForTails:
@@ -89,7 +91,8 @@ const reasons = {
   BucketFailing: {
     of: ["BucketReachable"],
     phase: "BucketFailing",
-    meaning: "The bucket can't be reached, or it rejects the credentials.",
+    meaning:
+      "The bucket can't be reached, rejects the credentials, or is far behind. If writes are on two disks only, the message says since when, and how long they can continue.",
     action: runbook("MetaMasterBucketFailing"),
   },
   HistoryLost: {
@@ -151,7 +154,7 @@ const reasons = {
     of: ["Ready"],
     phase: "WritesNotDurable",
     meaning:
-      "Writes don't reach the bucket. `Ready` is `False` if writes wait for the bucket, and `Unknown` otherwise.",
+      "Writes reach neither the bucket nor the successor. `Ready` is `False` if writes wait for the bucket, and `Unknown` otherwise.",
     action: runbook("MetaMasterWritesNotDurable"),
   },
   WritesUnprotected: {
@@ -225,7 +228,8 @@ const reasons = {
   ChangeBlocked: {
     of: ["Progressing"],
     phase: "WaitingForUser",
-    meaning: "A pod or volume can't be replaced safely, or a switchover is refused or has failed.",
+    meaning:
+      "A pod or volume can't be replaced safely, a switchover is refused or has failed, or the bucket lacks a backlog of writes.",
     action:
       "Remove the obstacle mentioned in the message. The operator retries everything except a failed switchover.",
   },

@@ -44,7 +44,7 @@ const effects: Effects<Spec> = {
     spec: "NewVolumes",
   },
   durability: "NewPods",
-  barrier: "NewPods",
+  barrier: { waitFor: "NewPods", maxBacklog: "Reload", maxBacklogAge: "Reload" },
   wal: "Reload",
   checkpoint: "Reload",
   retention: "Reload",

@@ -239,6 +239,20 @@ const cases: Readonly<Record<string, Case>> = {
       },
     },
   },
+  "writes continue on two disks, until the backlog is full after 20 minutes": {
+    given: {
+      ...three,
+      ...operator(),
+      [`metamaster_durable_lag_seconds{${ofPod0}}`]: `0+60${STEADY}`,
+      [`metamaster_backlog_age_seconds{${ofPod0}}`]: `0+60${STEADY}`,
+      [`metamaster_successor_lag_seconds{${ofPod0}}`]: `0+0x19 0+60${STEADY}`,
+    },
+    after: {
+      "1m": {},
+      "20m": { MetaMasterWritesOnTwoDisks: [pod0] },
+      "25m": { MetaMasterWritesOnTwoDisks: [pod0], MetaMasterWritesNotDurable: [pod0] },
+    },
+  },
   "slow barriers and a long predicted replay": {
     given: {
       ...three,

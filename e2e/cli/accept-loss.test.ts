@@ -64,9 +64,16 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   const slot = entries() - 1;
   const plan = await acceptLoss();
   expect(plan).toMatchObject({ code: 0, out: expect.stringContaining("waits for alpha or beta") });
-  expect(plan.out).toContain(`metamaster accept-loss --slot ${slot} --yes`);
+  expect(plan.out).toContain(`metamaster accept-loss --slot ${slot} --primary-exited alpha --yes`);
+  for (const unconfirmed of [[], ["--primary-exited", "beta"]]) {
+    expect(await acceptLoss(...unconfirmed, "--yes")).toMatchObject({
+      code: 1,
+      err: expect.stringMatching(/not confirmed[^]*--primary-exited alpha/),
+    });
+  }
+  const confirmed = ["--primary-exited", "alpha", "--yes"];
   // The member refuses another slot, so these two have warned before their request.
-  const early = ["--slot", `${slot - 1}`, "--yes"];
+  const early = ["--slot", `${slot - 1}`, ...confirmed];
   const others = [["-o", "json"], early, [...early, "-o", "json"]];
   for (const { out, err } of [
     plan,
@@ -86,7 +93,7 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
     });
   }
 
-  expect(await acceptLoss("--slot", `${slot}`, "--yes")).toMatchObject({
+  expect(await acceptLoss("--slot", `${slot}`, ...confirmed)).toMatchObject({
     code: 0,
     out: expect.stringContaining(`Gave up the writes after slot ${slot}. gamma takes over.`),
   });

@@ -109,6 +109,7 @@ interface MemberStatus {
   }[];
   readonly successor?: { readonly member?: string; readonly isInOtherZone?: boolean };
   readonly ship?: { readonly durableLagSeconds: number };
+  readonly settings?: Readonly<Record<string, unknown>>;
 }
 
 interface Condition {

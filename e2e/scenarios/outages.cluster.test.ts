@@ -1,8 +1,12 @@
 import { expect } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
+import { RESTARTED_ANNOTATION } from "../../api/src/labels.ts";
 import { whileDisconnected, type Cluster } from "../cluster/cluster.ts";
+import { isEvicted } from "../cluster/eviction.ts";
 import { secretKey, type StoreServer } from "../servers/server.ts";
+import { ALL_TESTS } from "../tools/all-tests.ts";
 import { eventually } from "../tools/wait.ts";
+import { interruptionsOf } from "./client-timeline.ts";
 import { killProcesses } from "./kill-processes.ts";
 import { recordMeasurement } from "./measurements.ts";
 import { sidecarMegabytes } from "./member-measurements.ts";
@@ -13,7 +17,7 @@ import { setUpTestBed } from "./test-bed.ts";
 
 // One dependency of a running cluster fails: the bucket, the API server, or the primary itself.
 const NODES = [1, 2, 3];
-const BUCKET_OUTAGE_MS = 120_000;
+const BUCKET_OUTAGE_MS = ALL_TESTS ? 60_000 : 20_000;
 const PUT_MS_MAX = 1500;
 const IN_TAILS = "in-the-tails";
 const UNSHIPPED = "unshipped-row";
@@ -40,8 +44,9 @@ scenario("writes continue after the sidecar of the primary is killed", async () 
 
 scenario("a frozen primary is replaced, and its unshipped rows are quarantined", async () => {
   const { name, address } = await meta.primaryAndNode();
+  await limitBacklogAge("5s");
   await whileServing(meta, "primary frozen", async (client) => {
-    // Without the bucket, rows go to the tails until these are full. Later rows stay on one disk.
+    // Without the bucket, rows go to the tails up to that limit. Later rows stay on one disk.
     await meta.untilSuccessor();
     await store.kill();
     await put(address, IN_TAILS);
@@ -68,6 +73,7 @@ scenario("a frozen primary is replaced, and its unshipped rows are quarantined",
     expect([rows.has(IN_TAILS), rows.has(UNSHIPPED)]).toEqual([true, false]);
   });
   expect(await isQuarantined(name, UNSHIPPED)).toBe(true);
+  await limitBacklogAge(undefined);
 });
 
 scenario.slow("a primary that alone is without the API server hands over", async () => {
@@ -81,50 +87,65 @@ scenario.slow("a primary that alone is without the API server hands over", async
   await meta.untilStable(3);
 });
 
-scenario.slow("a primary without the bucket remains primary and reports it", async () => {
-  const { name, node } = await meta.primaryAndNode();
-  await whileServing(meta, "primary without bucket", async (client) => {
-    await whileDisconnected(node, ["host"], async () => {
-      await untilBucketReachable("False");
-      expect(await meta.primary()).toBe(name);
+scenario(
+  "without the bucket, writes continue, a condition says so, and a rollout waits",
+  async () => {
+    const holders = [await meta.untilStable(3), await meta.untilSuccessor()];
+    const before = await meta.pods();
+    await whileServing(meta, "bucket down", async (client) => {
+      const sinceMs = Date.now();
+      await store.kill();
+      try {
+        const backlog = /only on the disks of the primary and its successor .* Writes continue/;
+        await meta.untilCondition("BucketReachable", "False BucketFailing", backlog);
+        await cluster.kubectl(["annotate", "mmc", meta.name, `${RESTARTED_ANNOTATION}=now`]);
+        await eventually("the rollout waits", async () =>
+          (await meta.message("Progressing")).startsWith("Changes wait until the bucket"),
+        );
+        for (const name of holders) expect(await isEvicted(cluster, name)).toBe(false);
+        await sleep(Math.max(0, sinceMs + BUCKET_OUTAGE_MS - Date.now()));
+        await client.untilAcknowledged();
+
+        expect(await meta.condition("Ready")).toBe("True AsExpected");
+        expect(await meta.pods()).toEqual(before);
+        const writes = (await client.writes()).filter(({ atMs }) => atMs >= sinceMs - 1000);
+        const gaps = writes.map(({ atMs }, index) => atMs - (writes[index - 1]?.atMs ?? atMs));
+        await recordMeasurement("bucket down", { longestGapMs: Math.max(...gaps) });
+        expect(interruptionsOf(writes)).toEqual([]);
+        expect(Math.max(...gaps)).toBeLessThan(1000);
+      } finally {
+        await store.restart();
+      }
+      await eventually("the rollout has begun", async () =>
+        [...(await meta.pods())].some(([name, { uid }]) => uid !== before.get(name)?.uid),
+      );
+      // Going back spares the test the rest of the rollout.
+      await cluster.kubectl(["annotate", "mmc", meta.name, `${RESTARTED_ANNOTATION}-`]);
+      await meta.untilStable(3);
     });
-    await client.untilAcknowledged();
-    expect(await meta.primary()).toBe(name);
-  });
-  await meta.untilStable(3);
-});
+  },
+);
 
-scenario.slow("the command that the status names ends a primary without the bucket", async () => {
-  const { name, node } = await meta.primaryAndNode();
-  await whileServing(
-    meta,
-    "primary without bucket deleted",
-    (client) =>
-      whileDisconnected(node, ["host"], async () => {
-        const advice = /run: kubectl (delete pod .*)$/;
-        const message = await meta.untilCondition("BucketReachable", "False BucketFailing", advice);
-        const sinceMs = performance.now();
-        await cluster.kubectl([...(advice.exec(message)?.[1]?.split(" ") ?? []), "--wait=false"]);
-        await meta.untilOtherPrimary(name);
-        await client.untilAcknowledged(1);
-        expect(performance.now() - sinceMs).toBeLessThan(2 * LEASE_MS);
-      }),
-    { goalMs: 3 * LEASE_MS },
-  );
-  await meta.untilStable(3);
-});
-
-scenario.slow("no pod restarts while the bucket is down for two minutes", async () => {
+scenario.slow("a successor whose sidecar is killed resumes without the bucket", async () => {
+  const primary = await meta.untilStable(3);
+  const successor = await meta.untilSuccessor();
   const before = await meta.pods();
-  await whileServing(meta, "bucket down", async (client) => {
-    for (const index of NODES) await cluster.node(index).disconnect("host");
-    await sleep(BUCKET_OUTAGE_MS);
-    for (const index of NODES) await cluster.node(index).reconnect();
-    await client.untilAcknowledged();
+  await whileServing(meta, "successor killed without the bucket", async (client) => {
+    await store.kill();
+    try {
+      await meta.untilCondition("BucketReachable", "False BucketFailing", /Writes continue/);
+      await killProcesses(cluster, successor, "sidecar");
+      // The kubelet would restart a sidecar that has failed its liveness probe for 30 s.
+      await sleep(45_000);
+      await client.untilAcknowledged();
+      expect(await meta.restarts(successor, "metamaster")).toBe(1);
+      expect(await isEvicted(cluster, successor)).toBe(false);
+    } finally {
+      await store.restart();
+    }
   });
-  await meta.untilStable(3);
-  const after = await meta.pods();
-  for (const [name, { uid }] of before) expect([name, after.get(name)?.uid]).toEqual([name, uid]);
+  expect(await meta.untilStable(3)).toBe(primary);
+  expect((await meta.pods()).get(successor)?.uid).toBe(before.get(successor)?.uid);
 });
 
 scenario("the primary stays while the API server is down for longer than the lease", async () => {
@@ -170,10 +191,15 @@ async function lastChanges(): Promise<readonly unknown[]> {
   return members.map(({ started, roleHistory }) => [started, roleHistory.at(-1)]);
 }
 
-async function untilBucketReachable(status: "True" | "False"): Promise<void> {
-  await eventually(`BucketReachable is ${status}`, async () =>
-    (await meta.condition("BucketReachable")).startsWith(status),
-  );
+/** Sets `barrier.maxBacklogAge`, or removes it, and waits until the members have reloaded it. */
+async function limitBacklogAge(maxBacklogAge: string | undefined): Promise<void> {
+  const patch = JSON.stringify({ spec: { barrier: { maxBacklogAge: maxBacklogAge ?? null } } });
+  await cluster.kubectl(["patch", "mmc", meta.name, "--type=merge", `--patch=${patch}`]);
+  await eventually("the members use the limit", async () => {
+    const names = [...(await meta.pods()).keys()];
+    const members = await Promise.all(names.map((name) => meta.memberStatus(name)));
+    return members.every(({ settings }) => settings?.["barrier.maxBacklogAge"] === maxBacklogAge);
+  });
 }
 
 async function untilWarned(isWarned: boolean): Promise<void> {

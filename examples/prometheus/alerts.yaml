@@ -46,7 +46,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.metamaster_cluster }} has no standby."
-          description: If the primary fails now, another member must first be restored from the bucket.
+          description: If the primary fails now, another member must first catch up with the bucket.
           runbook: docs/runbooks/README.md#metamasternostandby
       - alert: MetaMasterFailoversFrequent
         expr: |-
@@ -89,7 +89,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.metamaster_cluster }} waits for {{ or $labels.members "its last primary or successor" }}.'
-          description: Their volumes may have the only copies of acknowledged writes, so no other member takes over. Bring one of them back, and don't delete their volumes.
+          description: Their volumes may have the only copies of acknowledged writes, so no other member takes over. Bring one of them back, and don't delete their volumes. A silent primary may still serve.
           runbook: docs/runbooks/README.md#metamasterwaitingfortails
       - alert: MetaMasterSuccessorNotReady
         expr: |-
@@ -116,7 +116,7 @@ groups:
   - name: metamaster-durability
     rules:
       - alert: MetaMasterWritesNotDurable
-        expr: metamaster_durable_lag_seconds > 60
+        expr: metamaster_durable_lag_seconds > 60 unless metamaster_successor_lag_seconds <= 60
         for: 2m
         labels:
           severity: critical
@@ -124,6 +124,15 @@ groups:
           summary: "{{ $labels.instance }} has writes that are not in the bucket after {{ $value | humanizeDuration }}."
           description: A master that waits for the barrier acknowledges no writes. A master that doesn't would lose these writes in a failover.
           runbook: docs/runbooks/README.md#metamasterwritesnotdurable
+      - alert: MetaMasterWritesOnTwoDisks
+        expr: metamaster_backlog_age_seconds > 60
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: Writes of {{ $labels.instance }} have been on two disks only for {{ $value | humanizeDuration }}.
+          description: The bucket is unavailable or far behind, so keep the primary and its successor running. Writes continue while the backlog has room.{{ with printf "metamaster_backlog_room_seconds{instance=%q}" $labels.instance | query }} At the present rate, the room lasts for {{ . | first | value | humanizeDuration }}.{{ end }}
+          runbook: docs/runbooks/README.md#metamasterwritesontwodisks
       - alert: MetaMasterWritesUnprotected
         expr: metamaster_acknowledged_writes_durable == 0
         for: 5m
@@ -142,7 +151,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanizePercentage }} of the bucket requests of {{ $labels.instance }} fail."
-          description: The sidecar retries them. If all retries fail, writes don't become durable.
+          description: The sidecar retries them. Meanwhile, new writes are on two disks only, or wait.
           runbook: docs/runbooks/README.md#metamasterbucketfailing
       - alert: MetaMasterBarrierSlow
         expr: histogram_quantile(0.99, sum by (metamaster_cluster, le) (rate(metamaster_barrier_duration_seconds_bucket[5m]))) > 2.5

@@ -50,7 +50,7 @@ import { runViews, type RunView } from "./run-view.ts";
  * - `Ready`: clients can write, and all members are ready.
  * - `Starting`: clients can write, and some members are still starting.
  * - `Degraded`: clients can write, but something is wrong.
- * - `NotDurable`: the primary can't upload its writes, so barriers fail.
+ * - `NotDurable`: the primary's writes reach neither the bucket nor the tails, so barriers fail.
  * - `Down`: clients can't write.
  * - `Unknown`: a member that may be primary doesn't answer.
  * - `AwaitingCutover`: no member runs yet, because the StatefulSet that is to be adopted does.
@@ -299,6 +299,10 @@ function summaryOf(observation: Observation, health: Health): string {
     const summary = `${primary} is primary, but its writes don't reach the bucket, so barriers fail.`;
     const file = primaryOf(members)?.report?.ship?.awaitedFile;
     return file === undefined ? summary : `${summary} ${describeAwaitedFile(file)}`;
+  }
+
+  if (primaryOf(members)?.report?.successor?.backlog !== undefined) {
+    return `${primary} is primary and serves, but its newest writes are on two disks only.`;
   }
 
   const count = Math.min(status.readyReplicas ?? 0, replicas);

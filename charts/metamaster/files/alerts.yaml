@@ -61,8 +61,7 @@ groups:
         for: 15m
         severity: warning
         summary: "{{ $labels.namespace }}/{{ $labels.metamaster_cluster }} has no standby."
-        description:
-          "If the primary fails now, another member must first be restored from the bucket."
+        description: "If the primary fails now, another member must first catch up with the bucket."
       - alert: MetaMasterFailoversFrequent
         expr: |-
           max by (namespace, metamaster_cluster) (metamaster_epoch)
@@ -128,7 +127,8 @@ groups:
           "its last primary or successor" }}.'
         description:
           "Their volumes may have the only copies of acknowledged writes, so no other member takes
-          over. Bring one of them back, and don't delete their volumes."
+          over. Bring one of them back, and don't delete their volumes. A silent primary may still
+          serve."
       - alert: MetaMasterSuccessorNotReady
         expr: |-
           max by (namespace, metamaster_cluster) (metamaster_cluster_successor_ready) == 0
@@ -159,7 +159,7 @@ groups:
     rules:
       - alert: MetaMasterWritesNotDurable
         expr: |-
-          metamaster_durable_lag_seconds > 60
+          metamaster_durable_lag_seconds > 60 unless metamaster_successor_lag_seconds <= 60
         for: 2m
         severity: critical
         summary:
@@ -168,6 +168,19 @@ groups:
         description:
           "A master that waits for the barrier acknowledges no writes. A master that doesn't would
           lose these writes in a failover."
+      - alert: MetaMasterWritesOnTwoDisks
+        expr: |-
+          metamaster_backlog_age_seconds > 60
+        for: 0m
+        severity: warning
+        summary:
+          "Writes of {{ $labels.namespace }}/{{ $labels.pod }} have been on two disks only for {{
+          $value | humanizeDuration }}."
+        description:
+          'The bucket is unavailable or far behind, so keep the primary and its successor running.
+          Writes continue while the backlog has room.{{ with printf
+          "metamaster_backlog_room_seconds{instance=%q}" $labels.instance | query }} At the present
+          rate, the room lasts for {{ . | first | value | humanizeDuration }}.{{ end }}'
       - alert: MetaMasterWritesUnprotected
         expr: |-
           metamaster_acknowledged_writes_durable == 0
@@ -187,7 +200,8 @@ groups:
         summary:
           "{{ $value | humanizePercentage }} of the bucket requests of {{ $labels.namespace }}/{{
           $labels.pod }} fail."
-        description: "The sidecar retries them. If all retries fail, writes don't become durable."
+        description:
+          "The sidecar retries them. Meanwhile, new writes are on two disks only, or wait."
       - alert: MetaMasterBarrierSlow
         expr: |-
           histogram_quantile(0.99, sum by (namespace, metamaster_cluster, le) (rate(metamaster_barrier_duration_seconds_bucket[5m]))) > 2.5

@@ -518,6 +518,7 @@ spec:
                   description: barrier configures when a write counts as durable.
                   default:
                     waitFor: Standby
+                    maxBacklog: 1GiB
                   type: object
                   properties:
                     waitFor:
@@ -527,6 +528,23 @@ spec:
                       enum:
                         - Bucket
                         - Standby
+                    maxBacklog:
+                      default: 1GiB
+                      type: string
+                      maxLength: 12
+                      pattern: ^[0-9]{1,9}(KiB|MiB|GiB|TiB)$
+                      description: maxBacklog limits the acknowledged writes that only the primary and its successor have, while the bucket is unavailable. Each of their volumes needs about twice as much free space. At the limit, writes wait for the bucket. Defaults to "1GiB".
+                      x-kubernetes-validations:
+                        - rule: quantity(self.replace('B', '')).compareTo(quantity('8Mi')) >= 0 && quantity(self.replace('B', '')).compareTo(quantity('1Pi')) <= 0
+                          message: must be a size such as 256MiB or 8GiB, between 8MiB and 1024TiB
+                    maxBacklogAge:
+                      type: string
+                      maxLength: 10
+                      pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                      description: maxBacklogAge limits the age of the writes that only the primary and its successor have, and so what the loss of both volumes can cost. At the limit, writes wait for the bucket. By default there is no limit.
+                      x-kubernetes-validations:
+                        - rule: duration(self) >= duration('5s') && duration(self) <= duration('24h')
+                          message: must be a duration such as 500ms, 15s, 5m or 1h, between 5s and 24h
                 wal:
                   description: wal configures how the write-ahead log is uploaded to the bucket.
                   default:

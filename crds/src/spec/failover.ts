@@ -1,6 +1,6 @@
 import * as z from "zod";
 import { DEFAULTS } from "../../../api/src/settings.ts";
-import { duration, label, rules, section } from "../field-types.ts";
+import { duration, label, rules, section, size } from "../field-types.ts";
 
 /** The schema of `spec.failover`. */
 export const failover = section(
@@ -40,6 +40,15 @@ export const barrier = section("barrier configures when a write counts as durabl
     description:
       "waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. The successor then also gets the writes of `Async` within about 20 ms. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. While there is no successor on another node, `Standby` waits for the bucket too.",
   }),
+  maxBacklog: size(
+    "maxBacklog limits the acknowledged writes that only the primary and its successor have, while the bucket is unavailable. Each of their volumes needs about twice as much free space. At the limit, writes wait for the bucket.",
+    "8MiB",
+  ).default(DEFAULTS.barrier.maxBacklog),
+  maxBacklogAge: duration(
+    "maxBacklogAge limits the age of the writes that only the primary and its successor have, and so what the loss of both volumes can cost. At the limit, writes wait for the bucket. By default there is no limit.",
+    "5s",
+    "24h",
+  ).optional(),
 });
 
 /** The schema of `spec.health`. */

@@ -10,7 +10,7 @@ import { setUpTestBed } from "../test-bed.ts";
 
 // States that the members don't leave by themselves. Node 3 has the operator and the client.
 /** A primary that alone is without the bucket would be replaced by then. */
-const OUTAGE_MS = 40_000;
+const OUTAGE_MS = 90_000;
 /** The same for the pod network, whose failure a standby reports later. */
 const CUT_MS = 60_000;
 const GOAL = { goalMs: 90_000 };
@@ -72,16 +72,16 @@ scenario("a master that pauses is not Ready, and stays", async () => {
 scenario("the primary stays while no member reaches the bucket", async () => {
   await untilProtected();
   const before = await meta.pods();
-  const outage = (): Promise<void> =>
+  await whileServing(meta, "bucket away for 90 s", () =>
     whileDisconnected(cluster.node(1), ["host"], () =>
       whileDisconnected(cluster.node(2), ["host"], () => sleep(OUTAGE_MS)),
-    );
-  await whileServing(meta, "bucket away for 40 s", outage, { goalMs: OUTAGE_MS + 10_000 });
+    ),
+  );
   await meta.untilStable(2);
   expect(await meta.pods()).toEqual(before);
 });
 
-scenario("a standby takes over if only the primary can't reach the bucket", async () => {
+scenario("the successor takes over if only the primary can't reach the bucket", async () => {
   await untilProtected();
   const { name, node } = await meta.primaryAndNode();
   await whileServing(meta, "only the primary without the bucket", async (client) => {
@@ -90,7 +90,8 @@ scenario("a standby takes over if only the primary can't reach the bucket", asyn
       await client.untilAcknowledged();
     });
   });
-  await forgetReplacement("NoBucket");
+  await meta.untilStable(2);
+  expect(await meta.get()).not.toHaveProperty("status.replacement");
 });
 
 scenario(

@@ -132,7 +132,9 @@ scenario("the third member takes over once the loss is accepted", async () => {
         expect(await plugin("accept-loss", "meta", "-o", format)).toContain(GOING_BACK_WARNING);
       }
       const program = await KubectlPlugin.open(cluster.kubeconfig);
-      const { out, err } = await program.run("accept-loss", "meta", "--yes");
+      const accept = ["accept-loss", "meta", "--yes"];
+      expect((await program.run(...accept)).err).toContain(`--primary-exited ${found.primary}`);
+      const { out, err } = await program.run(...accept, "--primary-exited", found.primary);
       await program.close();
       expect(out).toContain("Gave up");
       expect(err.split(GOING_BACK_WARNING)).toHaveLength(2);

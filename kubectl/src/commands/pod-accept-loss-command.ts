@@ -5,7 +5,10 @@ import type {
   AcceptLossResult,
   AcceptLossOptions,
 } from "../../../sidecar/src/tools/cli/loss-plan.ts";
-import type { LossPlan } from "../../../sidecar/src/member/standby/accept-loss.ts";
+import {
+  checkPrimaryExited,
+  type LossPlan,
+} from "../../../sidecar/src/member/standby/accept-loss.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes, healthCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";
@@ -14,6 +17,9 @@ import { Observer } from "../observe.ts";
 import { answerFromPod, failureOf } from "../pod-answer.ts";
 
 const COMMAND = ["accept-loss"];
+
+/** A pod's plan. Version 0.4.0 doesn't name the old primary, and refuses `--primary-exited`. */
+type PodPlan = Omit<LossPlan, "oldPrimary"> & { readonly oldPrimary?: string };
 
 /**
  * Runs `metamaster accept-loss` in the pod of a standby that waits for the tails of lost members.
@@ -26,15 +32,19 @@ const COMMAND = ["accept-loss"];
 export async function acceptLossCommand(
   context: CommandContext,
   name: string,
-  { slot, yes, timeout }: AcceptLossOptions,
+  { slot, yes, primaryExited, timeout }: AcceptLossOptions,
 ): Promise<number> {
   const api = await context.api();
   const seen = await new Observer(api, context.clock, name).observe();
   // If no standby waits, ask any other member, whose error explains why.
   const pod = waitingPod(seen.members) ?? readerPod(seen);
-  const planned = await answerFromPod<LossPlan>(context, pod, COMMAND);
-  const plan = planned.result;
-  if (plan === undefined) throw failureOf(planned);
+  const planned = await answerFromPod<PodPlan>(context, pod, COMMAND);
+  if (planned.result === undefined) throw failureOf(planned);
+  const { report } = seen.members.find((each) => each.name === pod) ?? {};
+  const plan = {
+    ...planned.result,
+    oldPrimary: planned.result.oldPrimary ?? report?.primary ?? "unknown",
+  };
   checkStillGone(seen.members, plan);
 
   if (yes !== true) {
@@ -45,7 +55,9 @@ export async function acceptLossCommand(
 
   if (!context.isJson) context.printNote(lossText(plan));
   context.warnOfGoingBack();
+  checkPrimaryExited(plan, primaryExited);
   const options = [`--slot=${slot ?? plan.slot}`, "--yes", `--timeout=${timeout}s`];
+  if (planned.result.oldPrimary !== undefined) options.push(`--primary-exited=${plan.oldPrimary}`);
   const answer = await answerFromPod<AcceptLossResult>(context, pod, [...COMMAND, ...options]);
   const { result, error, lastLine } = answer;
   if (result === undefined && error !== undefined) throw failureOf(answer);
@@ -65,27 +77,36 @@ function isWaitingForTails({ report }: Member): boolean {
   return report?.successor?.waitsFor !== undefined;
 }
 
+/** Returns whether the member has halted, for another reason than a master that it can't stop. */
+function hasHaltedWithoutMaster({ role, report }: Member): boolean {
+  return role === "Halted" && report?.halt?.reason !== "MasterWillNotDie";
+}
+
 /** Returns the name of the most up-to-date member that waits for a lost member's tail, if any. */
 export function waitingPod(members: readonly Member[]): string | undefined {
   return members.filter(isWaitingForTails).toSorted((a, b) => b.slot - a.slot)[0]?.name;
 }
 
 /**
- * Throws if a member whose tail the plan would give up answers again, unless it has halted or is
- * itself waiting for a tail. The plugin checks this because a standby can't see that such a member
- * has restarted and is waiting for its lease.
+ * Throws if the old primary or its successor answers, unless the answer shows that it neither
+ * serves nor can supply the writes. The plugin checks this because it reaches the pods in another
+ * way than a standby does, and because a standby can't see that a member has restarted and waits
+ * for its lease.
  */
-export function checkStillGone(members: readonly Member[], plan: Pick<LossPlan, "waitsFor">): void {
+export function checkStillGone(
+  members: readonly Member[],
+  { oldPrimary, waitsFor }: Pick<LossPlan, "oldPrimary" | "waitsFor">,
+): void {
   const back = members.find(
     (each) =>
-      plan.waitsFor.includes(each.name) &&
+      [oldPrimary, ...waitsFor].includes(each.name) &&
       each.report !== undefined &&
-      each.role !== "Halted" &&
+      !hasHaltedWithoutMaster(each) &&
       !isWaitingForTails(each),
   );
   if (back === undefined) return;
   throw new Failure(
     `${back.name} is back as ${back.role}, and may have the writes. Nothing was given up.`,
-    "It takes over within a lease if its tail is intact. If it can't, check its status, or run `metamaster accept-loss` in the pod of a standby.",
+    "It takes over within a lease if its tail is intact. If it can't, check its status.",
   );
 }

@@ -27,6 +27,7 @@ import { withPullSecrets } from "../objects/user-pod.ts";
 import { nothing, type Action } from "./action.ts";
 import { accountsOf, applyObjects, refuseForeignObjects } from "./apply.ts";
 import { Backups } from "./backups/backups.ts";
+import { guardBacklog } from "./changes/backlog-guard.ts";
 import { MemberVolumes } from "./changes/member-volumes.ts";
 import { PodUpdater } from "./changes/pod-updater.ts";
 import {
@@ -426,13 +427,19 @@ export class Reconciler {
     return Math.min(requeueAfterMs, memory.applyBackoff.remainingMs);
   }
 
-  /**
-   * Chooses the next action, and checks that a pod it would delete can come back. The replacement
-   * of a stalled primary goes first, and skips that check. Each call advances the timer for that
-   * replacement, and may ask the standbys for trial PUT requests. `canarySet` is the StatefulSet as
-   * it will be when it creates a canary.
-   */
+  /** Chooses the next action, which waits if it would interrupt a member during a backlog. */
   async #chooseAction(context: Context, goal: Goal, canarySet = context.set): Promise<Action> {
+    const wanted = await this.#wantedAction(context, goal, canarySet);
+    return guardBacklog({ ...context, currentReplicas: goal.currentReplicas }, wanted);
+  }
+
+  /**
+   * Finds the most urgent action, and checks that a pod it would delete can come back. The
+   * replacement of a stalled primary goes first, and skips that check. Each call advances the timer
+   * for that replacement, and may ask the standbys for trial PUT requests. `canarySet` is the
+   * StatefulSet as it will be when it creates a canary.
+   */
+  async #wantedAction(context: Context, goal: Goal, canarySet: Context["set"]): Promise<Action> {
     const { cluster, set, memory } = context;
     const { store, clock, writer } = this.#deps;
     const members = withFailedSwitchovers(memory.attempts, context);

@@ -1,4 +1,5 @@
 import type { V1Pod } from "@kubernetes/client-node";
+import { STUCK_SECONDS } from "../../../api/src/backlog.ts";
 import { CANARY_ANNOTATION, MASTER_ANNOTATION } from "../../../api/src/labels.ts";
 import type { MemberStatus } from "../../../crds/src/index.ts";
 import {
@@ -120,9 +121,6 @@ export function writesWait({ report }: Member): boolean {
   const { durable, state } = report?.acknowledgedWrites ?? {};
   return durable === true || state === "Idle";
 }
-
-/** How long a write must have waited for the bucket to count as stuck. */
-export const STUCK_SECONDS = 5;
 
 /**
  * Whether the primary fails to upload checkpoints or their tables, while its writes still reach the

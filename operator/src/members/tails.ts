@@ -1,3 +1,4 @@
+import { bucketFailure, isCausedByBucket } from "../../../api/src/problems.ts";
 import type { Status } from "../../../crds/src/index.ts";
 import { primaryOf, type Member } from "./member.ts";
 
@@ -61,6 +62,24 @@ export function tailsOf(members: readonly Member[], before?: Tails): Tails {
     .filter((name) => !waiting.some((each) => each.name === name));
   const isBack = standbys.some(({ name }) => waitsFor.includes(name));
   return waiting.length === 0 || isBack ? named : { ...named, waitsFor };
+}
+
+/**
+ * Returns the primary and its successor while their tails stand in for the bucket, because it is
+ * unavailable or lacks a backlog. Returns [] at all other times. The primary's report decides. If
+ * no primary answers, an error of the bucket on either of the two does. `before` is as for
+ * `tailsOf`.
+ */
+export function backlogHolders(members: readonly Member[], before?: Tails): readonly string[] {
+  const { tails = [] } = tailsOf(members, before);
+  const primary = primaryOf(members);
+  if (primary !== undefined) {
+    const { successor, problems } = primary.report ?? {};
+    return (successor?.backlog ?? bucketFailure(problems)) === undefined ? [] : tails;
+  }
+
+  const holders = members.filter(({ name }) => tails.includes(name));
+  return holders.some(({ report }) => report?.problems?.some(isCausedByBucket)) ? tails : [];
 }
 
 /**

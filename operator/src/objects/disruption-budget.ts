@@ -12,12 +12,14 @@ export interface BudgetTerms {
   readonly minAvailable: number;
   /** The pods that the budget neither counts nor protects. */
   readonly excluded: readonly string[];
+  /** True if a pod that is not ready must stay too, while fewer than `minAvailable` are ready. */
+  readonly keepsUnready?: boolean;
 }
 
 /** Builds the cluster's PodDisruptionBudget, which covers the primary and the standbys alike. */
 export function disruptionBudget(
   cluster: MetaMasterCluster,
-  { minAvailable, excluded }: BudgetTerms,
+  { minAvailable, excluded, keepsUnready = false }: BudgetTerms,
 ): Manifest<V1PodDisruptionBudget> {
   const exclusion = { key: POD_NAME_LABEL, operator: "NotIn", values: [...excluded] };
   return {
@@ -27,8 +29,8 @@ export function disruptionBudget(
     metadata: ownedMetadata(cluster, `${cluster.metadata.name}-members`),
     spec: {
       minAvailable,
-      // A broken member must not block a drain.
-      unhealthyPodEvictionPolicy: "AlwaysAllow",
+      // Usually, a broken member must not block a drain.
+      unhealthyPodEvictionPolicy: keepsUnready ? "IfHealthyBudget" : "AlwaysAllow",
       selector: {
         matchLabels: selectorLabels(cluster),
         ...(excluded.length === 0 ? {} : { matchExpressions: [exclusion] }),

@@ -1,5 +1,5 @@
 import { stringify } from "yaml";
-import { RELOADED_SETTINGS } from "../../../api/src/settings.ts";
+import { OMITTED_DEFAULTS, RELOADED_SETTINGS } from "../../../api/src/settings.ts";
 import {
   HTTP_PORT,
   LOCAL_HTTP_PORT,
@@ -65,7 +65,7 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
     settingsFile: SETTINGS_FILE,
     election: { type: "Lease" },
     failover: { leaseDuration: spec.failover.leaseDuration, detection: spec.failover.detection },
-    barrier: spec.barrier,
+    barrier: { waitFor: spec.barrier.waitFor },
     health: spec.health,
     stop: spec.stop,
     http: {
@@ -78,15 +78,26 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
   return heading + settings;
 }
 
-/** Returns the values of the spec that a running sidecar reloads, by the names of its settings. */
+/**
+ * Returns the values of the spec that a running sidecar reloads, by the names of its settings. It
+ * leaves out `OMITTED_DEFAULTS`.
+ */
 export function sidecarSettings(spec: Spec): Readonly<Record<string, string | number>> {
-  return Object.fromEntries(RELOADED_SETTINGS.map((name) => [name, valueAt(spec, name)]));
+  const settings: Record<string, string | number> = {};
+  for (const name of RELOADED_SETTINGS) {
+    const value = valueAt(spec, name);
+    if (name in OMITTED_DEFAULTS && value === OMITTED_DEFAULTS[name]) continue;
+    if (typeof value !== "string" && typeof value !== "number") {
+      throw new TypeError(`The setting ${name} is reloaded, but the spec has no value for it`);
+    }
+    settings[name] = value;
+  }
+  return settings;
 }
 
-/** Returns the text or number at a path such as `wal.maxDelay`. Throws if the spec has none. */
-function valueAt(spec: Spec, path: string): string | number {
+/** Returns the value at a path such as `wal.maxDelay`. */
+function valueAt(spec: Spec, path: string): unknown {
   let value: unknown = spec;
   for (const key of path.split(".")) value = Reflect.get(Object(value), key);
-  if (typeof value === "string" || typeof value === "number") return value;
-  throw new TypeError(`The setting ${path} is reloaded, but the spec has no value for it`);
+  return value;
 }

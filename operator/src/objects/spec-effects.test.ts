@@ -72,6 +72,7 @@ test.each([
   [
     "least",
     {
+      barrier: { maxBacklog: "8MiB", maxBacklogAge: "5s" },
       wal: { maxDelay: "1ms", maxRetained: "16MiB" },
       checkpoint: { interval: "1s", walBytes: "1MiB" },
       retention: { snapshots: 1, window: "0s", gracePeriod: "1s" },
@@ -81,6 +82,7 @@ test.each([
   [
     "largest",
     {
+      barrier: { maxBacklog: "1024TiB", maxBacklogAge: "24h" },
       wal: { maxDelay: "1m", maxRetained: "1024TiB" },
       checkpoint: { interval: "24h", walBytes: "1024TiB" },
       retention: { snapshots: 1000, window: "8760h", gracePeriod: "720h" },
@@ -101,4 +103,11 @@ test.each([
 test("`rollout undo` doesn't see the labels of the claims, and so keeps them", () => {
   const labeled = changed(["volumeClaimTemplate.metadata.labels", { type: "object" }]);
   expect(sourceOf(labeled)).toEqual(sourceOf(testCluster()));
+});
+
+test("by default, a member gets no limit of the backlog, which version 0.4.0 doesn't know", () => {
+  const cluster = testCluster();
+  expect(sidecarConfig(cluster) + JSON.stringify(sidecarSettings(cluster.spec))).not.toMatch(
+    /backlog/i,
+  );
 });

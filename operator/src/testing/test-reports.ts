@@ -1,4 +1,5 @@
 import type { Problem } from "../../../api/src/problems.ts";
+import type { BacklogStatus } from "../../../api/src/status.ts";
 import { problemFrom } from "../../../sidecar/src/base/testing/test-problems.ts";
 import type { MemberReport } from "../members/status-client.ts";
 
@@ -99,3 +100,21 @@ export const standbyOfOtherCluster: Partial<MemberReport> = {
   canTakeOver: false,
   ineligibleReason: "LedElsewhere",
 };
+
+const backlog = { bytes: 1 << 28, maxBytes: 1 << 30, ageSeconds: 600, roomSeconds: 1800 };
+
+/** A primary whose writes continue on its own disk and that of `successor`, without the bucket. */
+export function withBacklog(
+  successor: string,
+  changes: Partial<BacklogStatus> = {},
+): Partial<MemberReport> {
+  return {
+    problems: changes.isUploading === true ? [] : [notDurable],
+    successor: {
+      member: successor,
+      hasTails: true,
+      backlog: { ...backlog, isUploading: false, ...changes },
+    },
+    ship: { durableLagSeconds: 600, successorLagSeconds: 0.01 },
+  };
+}

@@ -1,4 +1,5 @@
 import { SETTINGS_ANNOTATION } from "../../../../api/src/labels.ts";
+import { RELOADED_SETTINGS } from "../../../../api/src/settings.ts";
 import { findCondition, type MetaMasterCluster } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
 import { sidecarSettings } from "../../objects/sidecar-config.ts";
@@ -25,9 +26,9 @@ export function pendingReload(
       continue;
     }
 
-    const missing = Object.entries(wanted)
-      .filter(([key, value]) => report.settings?.[key] !== value)
-      .map(([key, value]) => `${key}=${value}`);
+    const missing = RELOADED_SETTINGS.filter((key) => report.settings?.[key] !== wanted[key]).map(
+      (key) => (key in wanted ? `${key}=${wanted[key]}` : `the default of ${key}`),
+    );
     if (missing.length > 0) return `Waiting until ${name} uses ${missing.join(", ")}.`;
   }
   return undefined;

@@ -8,10 +8,12 @@ import {
   bucketTimeout,
   cantApply,
   cantCollect,
+  cantShip,
   cantWatchPod,
   having,
   notDurable,
   standbyWithoutBucket,
+  withBacklog,
 } from "../../testing/test-reports.ts";
 import { conditions, member, message, status } from "../../testing/test-status.ts";
 
@@ -112,4 +114,62 @@ test.each([
   const report = having(problemFrom("Bucket", code, `Could not read log/403: ${cause}`));
   const text = message("BucketReachable", [member(0, "Primary", report)], { spec: { bucket } });
   expect(text?.includes("Check that Secret keys exists")).toBe(isDenied);
+});
+
+const stuck = { ship: { durableLagSeconds: 600, successorLagSeconds: 6 } };
+
+test.each([
+  [
+    "has room",
+    withBacklog("meta-1"),
+    "True AsExpected",
+    /for 10 min\..* lasts for 30 min\. meta-0: Slot/,
+  ],
+  [
+    "is uploaded",
+    withBacklog("meta-1", { isUploading: true }),
+    "True AsExpected",
+    /is uploaded\.$/,
+  ],
+  [
+    "is full",
+    withBacklog("meta-1", { roomSeconds: 0 }),
+    "False WritesNotDurable",
+    /wait, .* reached/,
+  ],
+  [
+    "takes no write",
+    { ...withBacklog("meta-1"), ...stuck },
+    "False WritesNotDurable",
+    /New writes wait/,
+  ],
+  [
+    "lies on a failing disk",
+    { ...withBacklog("meta-1"), ...having(notDurable, cantShip) },
+    "False WritesNotDurable",
+    /for 10 min/,
+  ],
+])(
+  "a backlog that %s is reported, and Ready says whether writes continue",
+  (_, report, ready, text) => {
+    const members = [member(0, "Primary", report), member(1, "Standby", standbyWithoutBucket)];
+    expect(conditions(members)).toMatchObject({
+      Ready: ready,
+      BucketReachable: "False BucketFailing",
+      Replicating: "False Consequence",
+      AcknowledgedWritesDurable: "True AsExpected",
+    });
+    expect(message("BucketReachable", members)).toMatch(text);
+    expect(status(members).phase).toBe("BucketFailing");
+  },
+);
+
+test("nobody is advised to delete a primary that has a backlog", () => {
+  const members = [
+    member(0, "Primary", withBacklog("meta-1")),
+    member(1, "Standby", { logReadSecondsAgo: 1 }),
+  ];
+  const text = message("BucketReachable", members, failingFor(2));
+  expect(text).toMatch(/The successor takes over without a loss/);
+  expect(text).not.toMatch(/kubectl delete|not durable\./);
 });

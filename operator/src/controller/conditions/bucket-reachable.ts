@@ -1,3 +1,4 @@
+import { describeBacklog, tailsTakeWrites } from "../../../../api/src/backlog.ts";
 import {
   bucketFailure,
   errorApartFromBucket,
@@ -23,13 +24,21 @@ type Value = ConditionValue<"BucketReachable">;
 /**
  * Computes the condition `BucketReachable`: whether requests to the bucket succeed. It uses the
  * primary's report. If an idle primary has not noticed an outage yet, the standbys' reports count.
- * Without a primary, any member's report counts.
+ * Without a primary, any member's report counts. It stays False until the bucket has the backlog.
  */
 export function bucketReachable(state: ClusterState): Value {
-  const value = conditionFromReports(state);
+  const value = withBacklog(conditionFromReports(state), primaryOf(state.members));
   if (value.status !== "False") return value;
   const affected = state.members.filter((member) => hasOnlyBucketError(member));
   return { ...value, explains: affected.map(({ ordinal }) => ordinal) };
+}
+
+/** Makes the condition False if the primary reports a backlog, and describes that first. */
+function withBacklog(value: Value, primary: Member | undefined): Value {
+  const backlog = describeBacklog(primary?.report);
+  if (backlog === undefined) return value;
+  const message = value.status === "False" ? `${backlog} ${value.message}` : backlog;
+  return { status: "False", reason: "BucketFailing", message };
 }
 
 /** Derives the status, reason and message of `BucketReachable` from the members' reports. */
@@ -182,8 +191,19 @@ function bucketFailingCondition(
   return {
     status: "False",
     reason: "BucketFailing",
-    message: `${message} ${readerNames} can reach the bucket, so check ${network}. New writes are not durable. ${forcedFailoverText(reporter)}`,
+    message: `${message} ${readerNames} can reach the bucket, so check ${network}. ${cutOffAdvice(reporter)}`,
   };
+}
+
+/** Says what happens next to a primary that alone can't reach the bucket, or what to do about it. */
+function cutOffAdvice(primary: Member): string {
+  const { report } = primary;
+  if (report?.successor?.backlog !== undefined) {
+    return "The successor takes over without a loss once it has reached the bucket for a minute.";
+  }
+  return tailsTakeWrites(report)
+    ? "New writes are durable on the disks of the primary and its successor."
+    : `New writes are not durable. ${forcedFailoverText(primary)}`;
 }
 
 /**

@@ -20,6 +20,7 @@ import {
   notDurable,
   standbyOfOtherCluster as elsewhere,
   standbyWithoutBucket,
+  withBacklog,
 } from "../../testing/test-reports.ts";
 import { member, message as messageOf, status, type Changes } from "../../testing/test-status.ts";
 
@@ -43,8 +44,8 @@ const unhealthy = problemFrom("Master", "MasterFailed", "It fails its health che
 const standby = other("Standby");
 const alone = primary({ successor: {} });
 const bucketProblems = having(notDurable, bucketTimeout, cantCollect);
-/** After so long, the tails take no more writes. */
-const noBucket = { ...bucketProblems, ship: { durableLagSeconds: 11 } };
+/** The tails take no more writes. */
+const noBucket = { ...bucketProblems, ship: { durableLagSeconds: 11, successorLagSeconds: 11 } };
 const nodeFailure = "its node is gone";
 const sameNode = { member: "meta-1", problem: { reason: "SameNode", message: "One node." } };
 const blocked = { successor: { problem: { reason: "PrimaryUnreachable", message: "No." } } };
@@ -69,8 +70,8 @@ const rows: Row[] = [
     "- - - - - - - - -", "Healthy"],
   ["the bucket is down", [primary(noBucket), other("Standby", standbyWithoutBucket)], {},
     "F:WritesNotDurable - F>BucketReachable F:BucketFailing - - T>BucketReachable - -", "BucketFailing"],
-  ["the bucket is down, and the tails still take writes", [primary(bucketProblems), other("Standby", standbyWithoutBucket)], {},
-    "U:WritesNotDurable - F>BucketReachable F:BucketFailing - - T>BucketReachable - -", "BucketFailing"],
+  ["the bucket is down, and the tails still take writes", [primary({ ...withBacklog("meta-1"), ...bucketProblems }), other("Standby", standbyWithoutBucket)], {},
+    "- - F>BucketReachable F:BucketFailing - - T>BucketReachable - -", "BucketFailing"],
   ["the bucket is down, and no member leads", [other("Syncing", having(cantConnect, bucketTimeout))], { replicas: 1 },
     "F:NoPrimary F>Ready F>Ready F:BucketFailing U>Ready - T>BucketReachable - F:Disabled", "BucketFailing"],
   ["only the standby lacks the bucket", [alone, other("Standby", standbyWithoutBucket)], {},

@@ -1,12 +1,7 @@
+import { STUCK_SECONDS } from "../../../../api/src/backlog.ts";
 import { describeAwaitedFile } from "../../../../api/src/awaited-file.ts";
 import { errorApartFromBucket, firstError, type Problem } from "../../../../api/src/problems.ts";
-import {
-  canTakeOver,
-  isFollowing,
-  reportedError,
-  STUCK_SECONDS,
-  type Member,
-} from "../../members/member.ts";
+import { canTakeOver, isFollowing, reportedError, type Member } from "../../members/member.ts";
 import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-failure.ts";
 
 /** A smaller first upload, such as that of a new database, finishes at once and is not reported. */

@@ -108,9 +108,9 @@ export function waitingForTails(state: ClusterState): ConditionValue<"Ready"> | 
     return member === undefined ? `${name} has no pod` : describeMember(member);
   });
 
-  const remedy = `To continue without these writes, run: kubectl metamaster accept-loss ${cluster.metadata.name}`;
+  const remedy = `A silent primary may still serve. If you know that its process has exited, and want to continue without these writes, run: kubectl metamaster accept-loss ${cluster.metadata.name}`;
   // A long error must not cut off the remedy.
-  const message = sentences([who, ...states.map((each) => each.slice(0, 300)), remedy]);
+  const message = sentences([who, ...states.map((each) => each.slice(0, 280)), remedy]);
   return { status: "False", reason: "WaitingForTails", message };
 }
 

@@ -1,6 +1,7 @@
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
+import { tailsTakeWrites } from "../../../../api/src/backlog.ts";
 import { SERVING_LABEL } from "../../../../api/src/labels.ts";
-import { firstError, findProblemFrom } from "../../../../api/src/problems.ts";
+import { firstError, findProblemFrom, isCausedByBucket } from "../../../../api/src/problems.ts";
 import { PEER_PORT } from "../../../../crds/src/index.ts";
 import { addressesOf, primarySlices, readyAddresses } from "../../members/endpoints.ts";
 import {
@@ -39,9 +40,6 @@ import { isSwitchingOver } from "./switching-over.ts";
 /** A value of the condition `Ready` that is False or Unknown. */
 type Outage = ConditionValue<"Ready">;
 
-/** How long barriers still succeed without the bucket, with `barrier.waitFor: Standby`. */
-const TAILS_SECONDS = 10;
-
 /**
  * Checks whether a client that connects to the primary Service now could write. Returns undefined
  * if it could, and otherwise the value of `Ready` that says why not. The column STATUS, the alerts
@@ -53,7 +51,7 @@ const TAILS_SECONDS = 10;
  *    that its disk works.
  * 2. The Service exists and routes all its ports to that member, and to no other address. The master
  *    listens there, and leaves no connection waiting.
- * 3. The member's writes reach the bucket.
+ * 3. The member's writes reach the bucket, or the tails of both the member and its successor.
  * 4. The member's node can be reached over the pod network.
  *
  * The status is False if a step is known to fail, and Unknown if a step can't be confirmed.
@@ -366,9 +364,9 @@ function missingPort({ spec }: V1Service, slices: readonly V1EndpointSlice[]): n
 }
 
 /**
- * Returns an outage if the primary's writes don't reach the bucket, or it refuses them as
- * unprotected. The status is False if writes are known to wait. Otherwise it is Unknown, because
- * the master may still acknowledge them.
+ * Returns an outage if the primary's writes reach neither the bucket nor the tails, or it refuses
+ * them as unprotected. The status is False if writes are known to wait. Otherwise it is Unknown,
+ * because the master may still acknowledge them.
  */
 function bucketOutage(state: ClusterState, primary: Member): Outage | undefined {
   if (onlyCheckpointsFail(primary)) return undefined;
@@ -380,23 +378,21 @@ function bucketOutage(state: ClusterState, primary: Member): Outage | undefined 
     return { status: "False", reason: "WritesNotDurable", message };
   }
 
+  // The tails make up for the bucket, but not for another reason why the writes can't be shipped.
+  const problem = findProblemFrom(report?.problems, "Shipping");
+  const delay = firstUploadText(primary) ?? awaitedFileText(primary);
+  const isShipping = delay === undefined && (problem === undefined || isCausedByBucket(problem));
+  if (isShipping && tailsTakeWrites(report)) return undefined;
+
   const bucket = bucketReachable(state);
   const error =
-    bucket.status === "False"
-      ? bucket.message
-      : (uploadProblem(report)?.message ?? firstUploadText(primary) ?? awaitedFileText(primary));
+    bucket.status === "False" ? bucket.message : (uploadProblem(report)?.message ?? delay);
   if (error === undefined) return undefined;
 
-  // The tails take only WAL, so they don't help a write that waits for a file.
-  const mayUseTails =
-    awaitedFileText(primary) === undefined &&
-    report?.successor?.hasTails === true &&
-    (report.ship?.durableLagSeconds ?? 0) < TAILS_SECONDS;
-  const isBlocked = !mayUseTails && writesWait(primary);
-  const failing = mayUseTails
-    ? `so barriers fail after at most ${TAILS_SECONDS} s`
+  const isBlocked = writesWait(primary);
+  const effect = isBlocked
+    ? "so no write is acknowledged"
     : "so barriers fail, and writes without a barrier can be lost";
-  const effect = isBlocked ? "so no write is acknowledged" : failing;
   return {
     status: isBlocked ? "False" : "Unknown",
     reason: "WritesNotDurable",

@@ -42,7 +42,9 @@ export function ready(state: ClusterState): ConditionValue<"Ready"> {
       ? `${standbyCountText(count - 1)} it`
       : `${count} of ${replicas} members are ready`;
   const caveat = hasHealthCheck(state.cluster.spec) ? [] : [NO_HEALTH_CHECK];
-  const message = sentences([primaryText(state), standbys, ...caveat]);
+  const hasBacklog = primaryOf(members)?.report?.successor?.backlog !== undefined;
+  const risk = hasBacklog ? ["Its newest writes are on two disks only. See BucketReachable"] : [];
+  const message = sentences([primaryText(state), standbys, ...risk, ...caveat]);
   return { status: "True", reason: "AsExpected", message };
 }
 

@@ -34,6 +34,11 @@ export function replicating(state: ClusterState): Value {
   const primary = primaryOf(state.members);
   if (primary === undefined) return noPrimaryCondition(state, "False");
 
+  if (primary.report?.successor?.backlog !== undefined) {
+    const fact = `The standbys can't read the newest writes of ${primary.name} from the bucket`;
+    return consequence("False", fact, "BucketReachable");
+  }
+
   const error =
     (uploadProblem(primary.report) ?? bucketFailure(primary.report?.problems))?.message ??
     firstUploadText(primary) ??

@@ -4,11 +4,14 @@
 // - With `gate: HoldStart`, the pod of a working standby is Pending, and with `RoleAware` it may
 //   never be ready. The budget demands one pod less for each such standby. It can't protect the
 //   standby itself, because the eviction API ignores all budgets for a Pending pod.
+//
+// While the tails stand in for the bucket, the budget keeps their two pods, ready or not.
 
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
 import { isPodReady } from "../../base/object.ts";
 import { canTakeOver, type Member } from "../../members/member.ts";
+import { backlogHolders } from "../../members/tails.ts";
 import type { BudgetTerms } from "../../objects/disruption-budget.ts";
 import { podName } from "../../objects/metadata.ts";
 import { isOnGoodNode } from "../switchover.ts";
@@ -27,6 +30,12 @@ export function budgetTerms(
   const { gate, primaryEviction } = cluster.spec;
   // A missing pod is excluded too, because its replacement may be ready before it can take over.
   const names = Array.from({ length: replicas }, (_, ordinal) => podName(cluster, ordinal));
+  const holders = backlogHolders(members, cluster.status?.successor);
+  if (holders.length > 0) {
+    const others = names.filter((name) => !holders.includes(name));
+    return { minAvailable: holders.length, excluded: others, keepsUnready: true };
+  }
+
   const excluded = names.filter(
     (name) => !members.some((each) => each.name === name && (leads(each) || isInReserve(each))),
   );

@@ -5,7 +5,13 @@ import type { Member } from "../../members/member.ts";
 import type { MemberReport } from "../../members/status-client.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { actionText, testMember } from "../../testing/test-members.ts";
-import { bucketTimeout, cantCollect, cantShip, notDurable } from "../../testing/test-reports.ts";
+import {
+  bucketTimeout,
+  cantCollect,
+  cantShip,
+  notDurable,
+  withBacklog,
+} from "../../testing/test-reports.ts";
 import { conditions, member, message, testRoute } from "../../testing/test-status.ts";
 import { nothing } from "../action.ts";
 import { statusOf } from "../status.ts";
@@ -197,6 +203,7 @@ const reachesIt = { successor: { ...cantConnect.successor, member: "meta-2" } };
 
 test.each<[string, readonly Member[], Options?]>([
   ["acknowledged writes could be lost", asynchronous],
+  ["it has tails, so that its successor decides", [primary(withBacklog("meta-1")), standby()]],
   ["its error is not of the bucket", [primary({ problems: [cantShip, cantCollect] }), standby()]],
   ["its master has not served yet", [primary({ serving: { hungPorts: [80] } }), standby()]],
   [
@@ -307,6 +314,7 @@ test.each(each.slice(1))("an old trial put doesn't matter for $name", ({ of, act
 
 test.each([
   ["the primary works", healthy, 0],
+  ["the primary has tails", [primary(withBacklog("meta-1")), standby()], 0],
   ["no member reaches the bucket", reading(60), 0],
   ["the last one has failed", symptoms.NoBucket[0](putFails), 1],
 ])("requests for a trial put if %s", async (_what, members, expected) => {

@@ -27,7 +27,8 @@ import { bestTarget } from "../switchover.ts";
 // A primary can keep its Lease and still take no writes, because the Lease only shows that it
 // reaches the API server. No standby takes over then. The operator replaces such a "stalled"
 // primary, but only if a healthy standby, the "witness", shows that the failure is the primary's
-// alone.
+// alone. A primary with tails serves without the bucket, and only its successor decides when to
+// replace it for that reason, because no other standby could take over.
 
 /**
  * The shortest wait before the operator replaces a primary on its own. After an outage of the whole
@@ -203,15 +204,15 @@ function replacementAction({ primary, witness, timer }: Stall, state: string): A
 
 /**
  * Annotates the pods of the standbys that can take over and have read the log recently, so that
- * each tries a PUT request, at most every 3 s. It does so only while the primary's requests to the
- * bucket fail. The standbys report the results.
+ * each tries a PUT request, at most every 3 s. It does so only while the requests of a primary
+ * without tails to the bucket fail. The standbys report the results.
  */
 export async function requestTrialPuts(
   { cluster, members, nowMs }: Omit<StallFacts, "requested">,
   writer: Pick<Writer, "patch">,
 ): Promise<void> {
   const primary = presumedPrimary(members) ?? members.find(startsAsPrimary);
-  if (bucketFailure(primary?.report?.problems) === undefined) return;
+  if (primary === undefined || !isStoppedByBucket(primary)) return;
   const value = String(Math.floor(nowMs / TRIAL_EVERY_MS));
   for (const { pod } of members.filter(
     (each) => canTakeOver(each) && hasReadLogRecently(each, cluster),
@@ -220,6 +221,11 @@ export async function requestTrialPuts(
       await writer.patch(pod, { metadata: { annotations: { [TRY_PUT_ANNOTATION]: value } } });
     }
   }
+}
+
+/** Returns whether the primary can't reach the bucket, and has no tails to take its writes. */
+function isStoppedByBucket({ report }: Member): boolean {
+  return bucketFailure(report?.problems) !== undefined && report?.successor?.hasTails !== true;
 }
 
 /**
@@ -234,7 +240,7 @@ function symptomOf(primary: Member, facts: StallFacts): StallTimer["symptom"] | 
   }
 
   // This also applies during a start, which would wait for the bucket without a time limit.
-  if (bucketFailure(report.problems) !== undefined) return "NoBucket";
+  if (isStoppedByBucket(primary)) return "NoBucket";
   if (report.masterStart?.elapsedMs !== undefined) return undefined;
   // The member acts on a failing health check itself, with the limits of `spec.health`.
   if (findProblemFrom(report.problems, "Master") !== undefined) return undefined;

@@ -5,7 +5,7 @@ export const memberErrorCodes = {
   AcceptLossRefused: {
     kind: "conflict",
     meaning:
-      "`accept-loss` has changed nothing, because this member is not waiting for the tails of lost members.",
+      "`accept-loss` has changed nothing, because this member is not waiting for the tails of lost members, or you have not confirmed that the old primary has exited.",
     remedy: "Run it on a standby whose status lists the members that it waits for.",
   },
   AcceptLossUnconfirmed: {
@@ -224,7 +224,7 @@ export const memberErrorCodes = {
     kind: "corrupt",
     meaning: "This member's tail may lack writes that were acknowledged with `waitFor: Standby`.",
     remedy:
-      "The old primary and its successor each had a tail. Start the other one of these two members. If its volume is lost too, run `metamaster accept-loss`.",
+      "The old primary and its successor each had a tail. Start the other one of these two members. If its volume is lost too, and the old primary's process has exited, run `metamaster accept-loss`.",
   },
   TailRefused: {
     kind: "transient",

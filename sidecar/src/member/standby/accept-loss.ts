@@ -20,6 +20,8 @@ export interface LossPlan {
   readonly epoch: number;
   /** The time of that entry in ISO 8601, or undefined if the entry is damaged. */
   readonly time?: string | undefined;
+  /** The primary of that epoch. A person must confirm that its process has exited. */
+  readonly oldPrimary: string;
   /** The other members whose tails the entry lists. */
   readonly waitsFor: readonly string[];
   /** The member in `waitsFor` whose tail is on this volume, if any. */
@@ -54,7 +56,21 @@ export function planLoss(context: Context): LossPlan {
   if (standby === undefined || waitsFor === undefined) throw refused(whyNotWaiting(context));
   const { last, tracker } = standby;
   const time = last && new Date(last.wallTimeMs).toISOString();
-  return { slot: tracker.end.slot, epoch: tracker.epoch, time, waitsFor, tailOf };
+  const oldPrimary = last?.writer.member ?? context.terms.lastPrimary?.member ?? "unknown";
+  return { slot: tracker.end.slot, epoch: tracker.epoch, time, oldPrimary, waitsFor, tailOf };
+}
+
+/**
+ * Throws `AcceptLossRefused` unless `exited`, the name that a person has given, is the plan's old
+ * primary. Silence proves nothing: that primary and its successor may be cut off from this member
+ * and from the bucket, and still serve clients.
+ */
+export function checkPrimaryExited({ oldPrimary }: LossPlan, exited: unknown): void {
+  if (exited === oldPrimary) return;
+  throw refused(
+    `You have not confirmed that the process of the old primary ${oldPrimary} has exited. If it still runs, two masters would acknowledge writes.`,
+    `Make sure that it has exited, or that its machine is off. Then add \`--primary-exited ${oldPrimary}\`.`,
+  );
 }
 
 /**

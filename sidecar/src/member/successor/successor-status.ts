@@ -1,3 +1,5 @@
+import type { BacklogStatus } from "../../../../api/src/status.ts";
+
 /** The message for each problem with the successor or the tails, by its reason. */
 export const SUCCESSOR_PROBLEMS = {
   // Why there is no successor.
@@ -17,9 +19,9 @@ export const SUCCESSOR_PROBLEMS = {
   PrimaryUnreachable:
     "This standby can't connect to the primary, so it can't be the successor. Check the primary's `peer.address` and the firewall.",
   WaitingForTails:
-    "The primary is gone, and its last acknowledged writes may be only on two volumes. Start or repair one of their members. If both volumes are lost, run `metamaster accept-loss`.",
+    "The primary is gone, or this member can't reach it. Its last acknowledged writes may be only on two volumes, so start or repair one of their members. A silent primary may still serve without the bucket. Run `metamaster accept-loss` only if both volumes are lost, and you know that the primary's process has exited.",
   TailDamaged:
-    "This member's tail may lack acknowledged writes, so it doesn't take over. Start the other member with a tail, or run `metamaster accept-loss`.",
+    "This member's tail may lack acknowledged writes, so it doesn't take over. Start the other member with a tail. If that one is lost too, and you know that the primary's process has exited, run `metamaster accept-loss`.",
 } as const;
 
 /** A problem with the successor or the tails, as the status reports it. */
@@ -34,18 +36,7 @@ export function problem(reason: SuccessorProblem["reason"], cause?: string): Suc
   return { reason, message: cause === undefined ? text : `${text} Cause: ${cause}` };
 }
 
-/** The acknowledged writes that only the two tails have, while the bucket lags behind them. */
-export interface BacklogStatus {
-  readonly bytes: number;
-  /** The limit: `barrier.maxBacklog`, or less if a disk or the successor's setting allows no more. */
-  readonly maxBytes: number;
-  /** The age of the oldest of these writes. */
-  readonly ageSeconds: number;
-  /** The bucket takes entries, so that the backlog is being uploaded. */
-  readonly isUploading: boolean;
-  /** The time until writes must wait, at their present rate and without uploads. Unset if never. */
-  readonly roomSeconds?: number | undefined;
-}
+export type { BacklogStatus };
 
 /** What a member knows of the successor. A standby has it from the last entry that it has read. */
 export interface SuccessorStatus {

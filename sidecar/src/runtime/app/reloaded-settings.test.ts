@@ -2,13 +2,15 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { RELOADED_SETTINGS } from "../../../../api/src/settings.ts";
+import { OMITTED_DEFAULTS, RELOADED_SETTINGS } from "../../../../api/src/settings.ts";
 import { loadConfig, reloadSettings, type LoadedConfig } from "../config/load-config.ts";
 import { podTopology } from "../pod/pod-topology.ts";
 import { layerConfigOf } from "./layer-config.ts";
 
 const DAY_MS = 86_400_000;
 const GOOD = {
+  "barrier.maxBacklog": "70MiB",
+  "barrier.maxBacklogAge": "10s",
   "wal.maxDelay": "7ms",
   "wal.maxRetained": "17MiB",
   "checkpoint.interval": "7s",
@@ -70,9 +72,27 @@ test("a running member follows restoreInPlace, and forbids while it has no valid
   expect(seen).toEqual(["Forbid", "Forbid", "Allow", "Forbid"]);
 });
 
-const WRONG = ["soon", -1, null, {}, undefined];
+test("the limits of the backlog return to their defaults once the file leaves them out", async () => {
+  write(GOOD);
+  const loaded = await start();
+  const live = { config: loaded.config };
+  const { pieces } = layerConfigOf(live, "nonce").member.successor;
+  expect([pieces.maxBytes, pieces.maxAgeMs]).toEqual([70 << 20, 10_000]);
 
-test.each(RELOADED_SETTINGS.flatMap((name) => WRONG.map((value) => [name, value] as const)))(
+  write({ ...GOOD, "barrier.maxBacklog": undefined, "barrier.maxBacklogAge": undefined });
+  const reloaded = await reloadSettings(loaded);
+  live.config = reloaded.config;
+  expect([pieces.maxBytes, pieces.maxAgeMs]).toEqual([1 << 30, Infinity]);
+  expect(reloaded.settings?.problem).toBeUndefined();
+});
+
+const WRONG = ["soon", -1, null, {}];
+const wrongSettings = RELOADED_SETTINGS.flatMap((name) => {
+  const values = name in OMITTED_DEFAULTS ? WRONG : [...WRONG, undefined];
+  return values.map((value) => [name, value] as const);
+});
+
+test.each(wrongSettings)(
   "%s = %j is reported, and neither stops a member nor keeps it from starting",
   async (name, value) => {
     write(GOOD);

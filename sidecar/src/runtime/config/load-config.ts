@@ -79,10 +79,11 @@ export async function reloadSettings(loaded: LoadedConfig): Promise<LoadedConfig
     ...overridesOf(settings, settingsFile),
   ];
   const input = applyOverrides(loaded.document.value, overrides);
-  const { wal, checkpoint, retention, failover, logging, restoreInPlace } =
+  const { barrier, wal, checkpoint, retention, failover, logging, restoreInPlace } =
     configSchema.parse(input);
   const config = {
     ...loaded.config,
+    barrier,
     wal,
     checkpoint,
     retention,

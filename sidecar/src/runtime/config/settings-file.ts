@@ -4,7 +4,7 @@
  * been none and the default could destroy data, a cautious value applies instead.
  */
 import { readFile } from "node:fs/promises";
-import { RELOADED_SETTINGS } from "../../../../api/src/settings.ts";
+import { OMITTED_DEFAULTS, RELOADED_SETTINGS } from "../../../../api/src/settings.ts";
 import { messageOf } from "../../base/errors.ts";
 import { isObject } from "../../base/text/json.ts";
 import { configSchema } from "./config-schema.ts";
@@ -31,8 +31,8 @@ export interface Settings {
 
 /**
  * Reads and validates the settings file. A missing or invalid setting keeps its value from
- * `before`, and `problem` says why. Never rejects, because a wrong value must not stop a member or
- * keep it from starting.
+ * `before`, and `problem` says why. Only those in `OMITTED_DEFAULTS` may be left out, which resets
+ * them. Never rejects, because a wrong value must not stop a member or keep it from starting.
  */
 export async function readSettings(file: string, before?: Settings): Promise<Settings> {
   const values = { ...before?.values };
@@ -41,6 +41,10 @@ export async function readSettings(file: string, before?: Settings): Promise<Set
     const found: unknown = JSON.parse(await readFile(file, "utf8"));
     for (const name of RELOADED_SETTINGS) {
       const value = isObject(found) ? found[name] : undefined;
+      if (isObject(found) && value === undefined && name in OMITTED_DEFAULTS) {
+        delete values[name];
+        continue;
+      }
       const fault = faultOf(name, value);
       if (fault === undefined) values[name] = value;
       else problems.push(`${name}: ${fault}`);

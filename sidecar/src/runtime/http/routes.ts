@@ -1,5 +1,6 @@
 import type { IncomingMessage } from "node:http";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
+import { checkPrimaryExited } from "../../member/standby/accept-loss.ts";
 import { probeTypes } from "../pod/master-probes.ts";
 import { readJson, refuseUnknown } from "./body.ts";
 import { localAddressOf } from "../../base/serving/guarded-connections.ts";
@@ -186,9 +187,11 @@ function undoRequestOf({ slot, staged, epoch }: Readonly<Record<string, unknown>
  * and responds with the plan.
  */
 async function acceptLoss({ member, request, query, within }: RouteCall): Promise<Answer> {
-  const { acceptLossAfter: slot } = await readJson(request, ["acceptLossAfter"]);
+  const body = await readJson(request, ["acceptLossAfter", "primaryExited"]);
+  const { acceptLossAfter: slot, primaryExited } = body;
   if (slot === undefined) return json(200, member.control.planLoss());
   if (!isWholeNumber(slot)) throw requestInvalid("`acceptLossAfter` must be the slot of the plan");
+  checkPrimaryExited(member.control.planLoss(), primaryExited);
   const seconds = secondsOf(query, "timeoutSeconds", RELEASE_SECONDS, START_WAIT_SECONDS_MAX);
   return json(200, await within(seconds, (signal) => member.control.acceptLoss(slot, signal)));
 }

@@ -209,6 +209,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     this.#watchProblems(deps);
     this.#watchLease(deps);
     this.#watchSuccessor(deps);
+    this.#watchBacklog(deps);
     this.#watchVerification(deps);
     this.#watchOutput();
 
@@ -294,7 +295,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     );
     this.#addOptionalGauge(
       "grant_age_max_seconds",
-      "Longest time in the last 1 to 2 minutes since the primary sent a ping that the successor answered. If this time reaches 2/3 of `failover.detection`, the primary kills its master",
+      "Longest time in the last 1 to 2 minutes since the primary sent a ping that the successor answered. If this time reaches 2/3 of `failover.detection`, the primary pauses its master",
       () => this.#grantAges.at(wallMs()),
     );
     this.#addOptionalGauge(
@@ -316,6 +317,30 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
         const reason = status().successor?.problem?.reason;
         if (reason !== undefined) gauge.set({ reason }, 1);
       },
+    );
+  }
+
+  /** Registers the gauges about the writes that only the two tails have during an outage. */
+  #watchBacklog({ status }: MemberMetricsDeps): void {
+    this.#addOptionalGauge(
+      "backlog_bytes",
+      "Bytes of the acknowledged writes that only this primary and its successor have. Present only while the bucket is unavailable or far behind",
+      () => status().successor?.backlog?.bytes,
+    );
+    this.#addOptionalGauge(
+      "backlog_max_bytes",
+      "Size of the backlog at which writes wait: `barrier.maxBacklog`, or less if a disk has no more space",
+      () => status().successor?.backlog?.maxBytes,
+    );
+    this.#addOptionalGauge(
+      "backlog_age_seconds",
+      "Age of the oldest write in the backlog",
+      () => status().successor?.backlog?.ageSeconds,
+    );
+    this.#addOptionalGauge(
+      "backlog_room_seconds",
+      "Time until the backlog reaches a limit, at the present write rate and without uploads. Absent if it never would",
+      () => status().successor?.backlog?.roomSeconds,
     );
   }
 

@@ -45,7 +45,7 @@ export const exitCodes = {
   noStandby: {
     code: 13,
     meaning:
-      "`status` without Kubernetes: this member works, but the cluster has no standby that could take over, or no primary that serves, or its backups can't be read.",
+      "`status`: this primary serves, but the bucket fails or is far behind, so its writes are on two disks only. Without Kubernetes also: this member works, but the cluster has no standby that could take over, or no primary that serves, or its backups can't be read.",
   },
   defect: {
     code: 70,

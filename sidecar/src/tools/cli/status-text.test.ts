@@ -147,3 +147,17 @@ test.each([
   });
   expect(text.split("It broke.").slice(1)).toEqual([`\n           what to do: ${advice}`]);
 });
+
+const backlog = { bytes: 1 << 20, maxBytes: 1 << 30, ageSeconds: 200, isUploading: false };
+
+test.each([
+  ["continue", 0, [denied], 13, /^BACKLOG .* for 3 min\..* Writes continue\.$/m],
+  ["continue while it is uploaded", 0, [], 13, /^BACKLOG/m],
+  ["continue, but the disk fails", 0, [denied, full], 12, /^BACKLOG/m],
+  ["wait", 6, [], 12, /^BACKLOG .* New writes wait/m],
+])("a backlog is shown if writes %s", (_what, successorLagSeconds, problems, code, row) => {
+  const successor = { member: "b", hasTails: true, backlog };
+  const status = { ...primary, successor, ship: { successorLagSeconds }, problems };
+  expect(statusText(status)).toMatch(row);
+  expect(statusExitCode(status)).toBe(code);
+});

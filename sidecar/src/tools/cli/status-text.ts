@@ -4,7 +4,13 @@
  * each field.
  */
 import { describeAwaitedFile } from "../../../../api/src/awaited-file.ts";
-import { bucketFailure, firstError, type Problem } from "../../../../api/src/problems.ts";
+import { describeBacklog, tailsTakeWrites, type WritePath } from "../../../../api/src/backlog.ts";
+import {
+  bucketFailure,
+  errorApartFromBucket,
+  firstError,
+  type Problem,
+} from "../../../../api/src/problems.ts";
 import {
   memberListSchema,
   shipSchema,
@@ -32,6 +38,7 @@ export const STATUS_LABELS = [
   "position",
   "tables",
   "lag",
+  "BACKLOG",
   "delayed",
   "UPLOADING",
   "retained",
@@ -89,6 +96,7 @@ export function statusText(status: Fields): string {
     ["primary", `${fieldText(status["primary"])}, epoch ${fieldText(status["epoch"])}`],
     ...masterRows(status),
     ...positionRows(status),
+    ...backlogRows(status),
     ...protectionRows(status),
     ...memberRows(status),
     ...takeoverRows(status),
@@ -114,9 +122,9 @@ export function statusText(status: Fields): string {
 /**
  * Chooses the exit code of `metamaster status`. It is 0 only for a member that does its job and
  * shows no error, in a cluster that can fail over. Other codes say that the member has halted,
- * doesn't work or has unprotected writes, that the cluster lacks a working primary or a standby, or
- * that the newest backup is unreadable or from another cluster. Having no backup yet doesn't change
- * the code.
+ * doesn't work or has unprotected writes, that the cluster lacks a working primary, a standby or
+ * its bucket, or that the newest backup is unreadable or from another cluster. Having no backup yet
+ * doesn't change the code.
  */
 export function statusExitCode(status: Fields): number {
   if (status["role"] === "Halted") return exitCodes.halted.code;
@@ -126,15 +134,45 @@ export function statusExitCode(status: Fields): number {
   }
 
   const isDamaged = verificationRows(status["verification"]).some(([name]) => name === "DAMAGED");
-  const hasError =
-    isDamaged ||
-    firstError(problemsOf(status)) !== undefined ||
-    successorError(status) !== undefined;
+  const hasError = isDamaged || failsClients(status) || successorError(status) !== undefined;
   if (hasError || !isWorking(status)) return exitCodes.notWorking.code;
 
+  const lacksBucket =
+    backlogText(status) !== undefined || firstError(problemsOf(status)) !== undefined;
   const isLacking =
-    clusterProblemRow(status) !== undefined || backupRows(status)[0]?.[0] === "BACKUP";
+    lacksBucket ||
+    clusterProblemRow(status) !== undefined ||
+    backupRows(status)[0]?.[0] === "BACKUP";
   return isLacking ? exitCodes.noStandby.code : exitCodes.ok.code;
+}
+
+/**
+ * Returns whether the member reports an error, or its writes wait behind a backlog. An error of the
+ * bucket doesn't count while the tails take the writes.
+ */
+function failsClients(status: Fields): boolean {
+  const problems = problemsOf(status);
+  if (tailsTakeWrites(writePathOf(status))) return errorApartFromBucket(problems) !== undefined;
+  return firstError(problems) !== undefined || backlogText(status) !== undefined;
+}
+
+/** Reads the fields of a status that say where a primary's writes go. */
+function writePathOf({ successor, ship }: Fields): WritePath {
+  return {
+    successor: statusSchema.shape.successor.safeParse(successor).data,
+    ship: shipSchema.pick({ successorLagSeconds: true }).safeParse(ship).data,
+  };
+}
+
+/** Describes the writes that are on two disks only. Returns undefined without a backlog. */
+export function backlogText(status: Fields): string | undefined {
+  return describeBacklog(writePathOf(status));
+}
+
+/** Builds the row about the backlog, if there is one. */
+function backlogRows(status: Fields): Row[] {
+  const text = backlogText(status);
+  return text === undefined ? [] : [["BACKLOG", text]];
 }
 
 /** Returns how long the master has been starting, and how long its last start took, if known. */

@@ -6,7 +6,7 @@ import type { Timeline } from "../ui/timeline.ts";
 import type { LogEnd } from "../ui/ui-session.ts";
 import type { MemberRow, MembersView } from "../ui/ui-types.ts";
 import { exitCodes } from "./exit-codes.ts";
-import { isReplaced, clusterProblemRow, membersOf } from "./status-text.ts";
+import { isReplaced, backlogText, clusterProblemRow, membersOf } from "./status-text.ts";
 import { lacksProof, statusExitCode, problemsOf, successorError } from "./status-text.ts";
 
 type Status = Record<string, unknown>;
@@ -106,6 +106,7 @@ function problemOf(status: Status): string {
     ownError,
     isObject(halt) && halt["message"],
     successorError(status),
+    backlogText(status),
     firstError(problemsOf(status))?.message,
     unproven && writes["message"],
   ];

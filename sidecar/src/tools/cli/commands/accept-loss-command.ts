@@ -20,7 +20,7 @@ const POLL_MS = 100;
  */
 export async function acceptLossCommand(
   context: CommandContext,
-  { slot, yes, timeout }: AcceptLossOptions,
+  { slot, yes, primaryExited, timeout }: AcceptLossOptions,
 ): Promise<number> {
   const { console, system } = context;
   const { config } = await context.config();
@@ -34,7 +34,7 @@ export async function acceptLossCommand(
   if (console.format === "text") console.note(lossText(plan));
   context.logger.warn({}, GOING_BACK_WARNING);
   const untilMs = system.clock.monotonicMs() + timeout * 1000;
-  const request = { acceptLossAfter: slot ?? plan.slot };
+  const request = { acceptLossAfter: slot ?? plan.slot, primaryExited };
   const { at } = await client
     .post(`/v1/accept-loss?timeoutSeconds=${timeout}`, request, timeout + GRACE_SECONDS)
     .catch((error: unknown) => {
@@ -53,11 +53,13 @@ export async function acceptLossCommand(
 }
 
 /** Converts the member's JSON response into a `LossPlan`. */
-function planOf({ slot, epoch, time, waitsFor, tailOf }: Record<string, unknown>): LossPlan {
+function planOf(response: Record<string, unknown>): LossPlan {
+  const { slot, epoch, time, oldPrimary, waitsFor, tailOf } = response;
   return {
     slot: Number(slot),
     epoch: Number(epoch),
     time: typeof time === "string" ? time : undefined,
+    oldPrimary: typeof oldPrimary === "string" ? oldPrimary : "unknown",
     waitsFor: Array.isArray(waitsFor) ? waitsFor.map(String) : [],
     tailOf: typeof tailOf === "string" ? tailOf : undefined,
   };
