@@ -652,7 +652,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a failover after the loss of a node waits for leaseDuration. Defaults to "5s".
+                      description: detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. If the primary's sidecar stalls for two thirds of this time, its master is paused. With 0s there is no successor, and a failover after the loss of a node waits for leaseDuration. Defaults to "5s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('1m')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 1m
@@ -661,7 +661,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that reaches neither the API server nor the bucket stops its master after two thirds of this time. Defaults to "15s".
+                      description: leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that reaches neither the API server nor the bucket pauses its master after two thirds of this time. Defaults to "15s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 10m

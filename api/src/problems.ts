@@ -14,7 +14,7 @@ export const problemSources = {
   Follow: ["Error", "A standby can't read or apply the log, or can't confirm its claim."],
   Master: [
     "Error",
-    "The master fails, doesn't become healthy, or can't be kept from opening its databases.",
+    "The master fails, is paused, doesn't become healthy, or can't be kept from opening its databases.",
   ],
   Disk: ["Error", "The disk is damaged, rejects writes or doesn't answer."],
   Log: [
@@ -103,11 +103,16 @@ export function isCausedByBucket({ source, severity, code }: Problem): boolean {
   return severity === "Error" && code.startsWith("Bucket");
 }
 
-/** Returns the first error that is not caused by the bucket, if any. */
+/**
+ * Returns the first error that is not caused by the bucket, if any. A paused master counts as an
+ * effect of the bucket while requests to the bucket fail.
+ */
 export function errorApartFromBucket(
   problems: readonly Problem[] | undefined,
 ): Problem | undefined {
-  return firstError(problems?.filter((each) => !isCausedByBucket(each)));
+  const isEffect = ({ code }: Problem): boolean =>
+    code === "MasterPaused" && bucketFailure(problems) !== undefined;
+  return firstError(problems?.filter((each) => !isCausedByBucket(each) && !isEffect(each)));
 }
 
 /** The sidecar's exit code if it can't use the bucket at its start. */

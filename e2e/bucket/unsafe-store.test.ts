@@ -165,13 +165,13 @@ describe("a store that becomes unsafe", () => {
       await alpha.untilProblem("Shipping", "BucketUnsafe", /versioning/);
       expect(await tryPut(url, "during", "1")).not.toBe(200);
       const entries = store.keys("p/log/");
-      await alpha.untilLogs("Lost leadership");
+      await alpha.untilProblem("Master", "MasterPaused", /paused since/);
       await beta.untilProblem("Follow", "BucketUnsafe", /versioning/);
       expect(store.keys("p/log/")).toEqual(entries);
 
       store.flaw = "none";
       // As after an outage, the old primary goes first, because the log may lack its writes.
-      const primary = await cluster.laterPrimary();
+      const primary = await cluster.leadingPrimary();
       expect(primary.name).toBe("alpha");
       expect(await listKeys(await primary.masterUrl())).toContain("before");
       await put(await primary.masterUrl(), "after", "1");
@@ -196,11 +196,11 @@ describe("a store that becomes unsafe", () => {
       await beta.untilProblem("Follow", "BucketUnsafe", /versioning/);
       expect(beta.output).not.toMatch(/Claimed epoch|Released epoch/);
       alpha.signal("SIGCONT");
-      await alpha.untilLogs("Lost leadership");
+      await alpha.untilProblem("Master", "MasterPaused", /paused since/);
       await alpha.untilStatusShows(/no longer safe to use/);
 
       store.flaw = "none";
-      expect(await listKeys(await (await cluster.laterPrimary()).masterUrl())).toContain("before");
+      expect(await listKeys(await (await cluster.leadingPrimary()).masterUrl())).toContain("before");
       expect(store.overwritten).toEqual(FENCE_KEYS);
       expect(await beta.cli("verify")).toMatchObject({
         code: 0,

@@ -74,7 +74,7 @@ function testLongOutage(open: () => Promise<TestBucket>): void {
   test("after an outage that exceeds wal.maxRetained, a checkpoint makes every row durable", async () => {
     const bucket = await prepare(open);
     const more = "wal:\n  maxRetained: 16MiB\n";
-    // The master must outlast the outage.
+    // The master must keep writing during the outage.
     const options = { ...bucket.options, more, lease: "5m" };
     const alpha = await cluster.start("alpha", "Primary", options);
     const url = await alpha.masterUrl();
@@ -114,17 +114,17 @@ function testOutage(open: () => Promise<TestBucket>): void {
     await put(url, "before", "1");
     await bucket.takeDown();
     const during = tryPut(url, "during", "1", PUT_MS_MAX);
-    await alpha.untilLogs("the lease could not be renewed in time");
-    expect(await during).not.toBe(200);
-    await alpha.untilStatusShows(
-      /^role +Syncing since .*the lease could not be renewed in time \(.+\)$/m,
-    );
-    expect((await alpha.cli("status")).out).not.toMatch(/^position/m);
-    expect((await alpha.status())?.["masterRunning"]).toBe(false);
+    await alpha.untilProblem("Master", "MasterPaused", /could not renew its lease in time/);
+    await alpha.untilStatusShows(/The master has been paused since/);
+    expect(await Promise.race([during, "waits"])).not.toBe(200);
     await beta.untilStatusShows(/^error +\S/m);
     expect((await beta.status())?.["role"]).toBe("Standby");
     await bucket.bringBack();
-    expect(await keysOfNextPrimary()).toContain("before");
+    await alpha.untilLogs("The master continues");
+    await during;
+    await put(url, "after", "1");
+    await alpha.stop();
+    expect(await keysOfNextPrimary()).toEqual(expect.arrayContaining(["before", "after"]));
   });
 }
 

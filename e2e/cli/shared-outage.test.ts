@@ -91,10 +91,10 @@ async function twoMachines(hasSuccessor: boolean): Promise<readonly [Machine, Ma
   return machines;
 }
 
-/** Writes until the master is gone, and returns the keys that it has acknowledged. */
-async function writeRows(url: string): Promise<readonly string[]> {
+/** Writes until a put fails or `signal` aborts, and returns the keys that it has acknowledged. */
+async function writeRows(url: string, signal: AbortSignal): Promise<readonly string[]> {
   const keys: string[] = [];
-  while (keys.length < 900 && (await tryPut(url, `row${keys.length}`, "1", 5000)) === 200) {
+  while (!signal.aborted && (await tryPut(url, `row${keys.length}`, "1", 5000)) === 200) {
     keys.push(`row${keys.length}`);
     await sleep(25);
   }
@@ -140,15 +140,17 @@ describeStore("versitygw", "an outage that all members share", () => {
     async ({ cause, successor }) => {
       const [alpha, beta] = await twoMachines(successor === "with");
       const [begin, end] = outages[cause] ?? [];
-      const writing = writeRows(await alpha.member.masterUrl());
+      const ended = new AbortController();
+      const writing = writeRows(await alpha.member.masterUrl(), ended.signal);
       await sleep(1000);
       await Promise.all([begin?.(alpha), begin?.(beta), sleep(LEASE_SECONDS * 1000)]);
       await end?.(beta);
       await untilFollows(beta.member);
       await sleep(LEAD_MS);
       await end?.(alpha);
+      ended.abort();
       const keys = await writing;
-      const primary = await cluster.laterPrimary();
+      const primary = await cluster.leadingPrimary();
       const rows = new Set(await listKeys(await primary.masterUrl()));
       expect(keys.length).toBeGreaterThan(0);
       expect(keys.filter((key) => !rows.has(key)).length).toBe(0);

@@ -8,7 +8,7 @@ import { type MemberProcess } from "./member-process.ts";
 import { PodObjects, type Rule } from "./pod-objects.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { WatchdogContainer } from "./watchdog-container.ts";
-import { untilExited } from "../tools/processes.ts";
+import { untilExited, untilPaused } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 
 // How `metamaster sidecar` watches and replaces its own pod, at a real API server and with only the
@@ -150,9 +150,10 @@ slowTest(
     const { pid } = alpha.master;
     if (pid === undefined) throw new Error("no master");
     alpha.member.signal("SIGSTOP");
-    await untilExited(pid);
+    await untilPaused(pid);
     await beta.member.untilRole("Primary");
     alpha.member.signal("SIGCONT");
+    await untilExited(pid);
     await alpha.member.untilLogs(/KubeAccessDenied.*delete|delete.*KubeAccessDenied/s);
     await alpha.member.untilProblem("Pod", "KubeAccessDenied", /Can't replace this pod.*delete/);
     expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);

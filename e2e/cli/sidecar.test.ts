@@ -26,7 +26,7 @@ import {
 import { WatchdogContainer } from "./watchdog-container.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { freePort } from "../tools/free-port.ts";
-import { untilExited } from "../tools/processes.ts";
+import { untilExited, untilPaused } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 
 jest.setTimeout(180_000);
@@ -91,7 +91,7 @@ test("a standby locks its database against every master until it takes over", as
   expect(statSync(join(a.member.database, "LOCK")).isDirectory()).toBe(true);
 });
 
-test("the watchdog stops the master of a sidecar that is frozen for longer than its lease", async () => {
+test("the master of a frozen sidecar is paused, and killed once that sidecar finds itself replaced", async () => {
   const a = pod("alpha");
   await a.member.untilRole("Primary");
   await write(a.member, "a");
@@ -100,10 +100,11 @@ test("the watchdog stops the master of a sidecar that is frozen for longer than 
   const { pid } = a.master;
   if (pid === undefined) throw new Error("The master is not running");
   a.member.signal("SIGSTOP");
-  await untilExited(pid);
+  await untilPaused(pid);
   expect(await rowsOf(b.member)).toEqual(["a"]);
   await write(b.member, "b");
   a.member.signal("SIGCONT");
+  await untilExited(pid);
   await a.member.untilRole("Standby");
   // The container restarts, and its process waits again.
   await untilHeld(a);
@@ -143,6 +144,15 @@ test("the watchdog stops the master of a killed sidecar, which ships the last wr
   await write(a.member, "b");
 });
 
+test("a paused master continues if no other member has taken over", async () => {
+  const a = await primary("alpha");
+  a.member.signal("SIGSTOP");
+  await untilPaused(a.pid);
+  a.member.signal("SIGCONT");
+  await write(a.member, "b");
+  expect([a.master.pid, a.master.starts]).toEqual([a.pid, 1]);
+});
+
 test("the master survives a restart of the watchdog", async () => {
   const a = await primary("alpha", { lease: "30s" });
   a.watchdog.signal("SIGKILL");
@@ -163,7 +173,7 @@ test.each(variants<NodeJS.Signals>(["SIGSTOP"], ["SIGKILL"]))(
     if (signal === "SIGKILL") await a.watchdog.end();
     else a.watchdog.signal(signal);
     await untilFenced(a);
-    await a.member.untilLogs("did not acknowledge a longer lease");
+    await a.member.untilLogs("the watchdog doesn't answer, killing the master");
     // Alpha tries to restart its master in place, but can't without a watchdog.
     await a.master.stop();
     await a.member.stop();

@@ -71,6 +71,21 @@ export class TestCluster {
     );
   }
 
+  /** Waits until a member is primary, in any epoch, and its master is not paused. */
+  async leadingPrimary(): Promise<MemberProcess> {
+    return await until(
+      "a primary leads",
+      async () => {
+        for (const member of this.members) {
+          const isPaused = (await member.problems())?.some(({ code }) => code === "MasterPaused");
+          if (isPaused === false && (await member.status())?.["role"] === "Primary") return member;
+        }
+        return undefined;
+      },
+      { details: () => this.members.map(({ output }) => output).join("\n") },
+    );
+  }
+
   /** Another process that must not outlive the test. */
   endsWithTest<P extends { readonly end: () => Promise<void> }>(process: P): P {
     this.#processes.push(process);

@@ -22,8 +22,9 @@ import { Gate } from "../../sidecar/src/runtime/pod/gate.ts";
 import { DatabaseLockout } from "../../sidecar/src/runtime/pod/database-lockout.ts";
 import { lockHolders } from "../../sidecar/src/runtime/proc/lock-holders.ts";
 import type { Master, MasterDeadlines } from "../../sidecar/src/member/master.ts";
-import { livingStatOf, parseStat } from "../../sidecar/src/runtime/proc/processes.ts";
+import { livingStatOf } from "../../sidecar/src/runtime/proc/processes.ts";
 import { METAMASTER, POD_ENVIRONMENT } from "../cli/member-process.ts";
+import { isPaused } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 import { lockHolder } from "./lock-holder.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
@@ -166,10 +167,6 @@ function expectGone(pids: readonly number[]): void {
 function after(ms: number): MasterDeadlines {
   const stopMs = clock.monotonicMs() + ms;
   return { stopMs, deadMs: stopMs + 20_000 };
-}
-
-function isPaused(pid: number): boolean {
-  return parseStat(readFileSync(`/proc/${pid}/stat`, "latin1"))?.state === "T";
 }
 
 describe.each([

@@ -12,7 +12,7 @@ import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { variants } from "../tools/all-tests.ts";
 import { freePort } from "../tools/free-port.ts";
 import { podTest as test } from "../tools/pod-test.ts";
-import { untilExited } from "../tools/processes.ts";
+import { untilPaused } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 import { progressOf } from "./test-master.ts";
 
@@ -182,7 +182,7 @@ describe("writes through a second mount are protected, and the status says so", 
         const { pid = NaN } = alpha.master;
         alpha.member.signal("SIGSTOP");
         // The watchdog must recognize the master by its LOCK.
-        await untilExited(pid);
+        await untilPaused(pid);
       }
 
       await beta.member.masterUrl();

@@ -1,4 +1,5 @@
 import { readdirSync, readFileSync } from "node:fs";
+import { parseStat } from "../../sidecar/src/runtime/proc/processes.ts";
 import { until } from "./wait.ts";
 
 /** False for a zombie too. */
@@ -12,6 +13,15 @@ export function isRunning(pid: number): boolean {
 
 export async function untilExited(pid: number): Promise<void> {
   await until(`process ${pid} has ended`, () => !isRunning(pid));
+}
+
+/** Returns whether SIGSTOP has stopped the process. */
+export function isPaused(pid: number): boolean {
+  return parseStat(readFileSync(`/proc/${pid}/stat`, "latin1"))?.state === "T";
+}
+
+export async function untilPaused(pid: number): Promise<void> {
+  await until(`process ${pid} is paused`, () => isPaused(pid));
 }
 
 function parentOf(pid: number): number | undefined {

@@ -111,7 +111,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} and its successor often answer each other late."
-          description: A sidecar stalls, or the network is slow. A little more causes a needless failover.
+          description: A sidecar stalls, or the network is slow. A little more pauses the master.
           runbook: docs/runbooks/README.md#metamastersuccessorunstable
   - name: metamaster-durability
     rules:

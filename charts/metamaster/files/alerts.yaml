@@ -154,7 +154,7 @@ groups:
         summary:
           "{{ $labels.namespace }}/{{ $labels.pod }} and its successor often answer each other late."
         description:
-          "A sidecar stalls, or the network is slow. A little more causes a needless failover."
+          "A sidecar stalls, or the network is slow. A little more pauses the master."
   - name: metamaster-durability
     rules:
       - alert: MetaMasterWritesNotDurable

@@ -7,12 +7,12 @@ export const failover = section(
   "failover configures the election of the primary.",
   {
     detection: duration(
-      "detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a failover after the loss of a node waits for leaseDuration.",
+      "detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. If the primary's sidecar stalls for two thirds of this time, its master is paused. With 0s there is no successor, and a failover after the loss of a node waits for leaseDuration.",
       "0s",
       "1m",
     ).default(DEFAULTS.failover.detection),
     leaseDuration: duration(
-      "leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that reaches neither the API server nor the bucket stops its master after two thirds of this time.",
+      "leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that reaches neither the API server nor the bucket pauses its master after two thirds of this time.",
       "1s",
       "10m",
     ).default(DEFAULTS.failover.leaseDuration),

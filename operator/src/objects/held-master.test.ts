@@ -113,15 +113,27 @@ test("with OnSync, another gate also starts the command with the program that pr
   expect(rendered({}, "HoldStart", {}, "OnSync").master.command).toBeUndefined();
 });
 
-test("with another gate the container stays as it is", () => {
-  const container = { command: ["/master"], livenessProbe: { tcpSocket: { port: 81 } } };
-  for (const gate of ["HoldStart", "RoleAware"]) {
-    const { master, probes } = rendered(container, gate);
-    expect(master).toMatchObject(container);
-    expect(probes).toBeUndefined();
-    expect(JSON.stringify(master)).not.toContain("LD_PRELOAD");
-  }
+test.each(["HoldStart", "RoleAware"])("with %s, only the liveness probe is rewritten", (gate) => {
+  const kept = { command: ["/master"], readinessProbe: { tcpSocket: { port: 81 } } };
+  const { master, probes } = rendered({ ...kept, livenessProbe: kept.readinessProbe }, gate);
+  expect(master).toMatchObject({ ...kept, livenessProbe: through("liveness") });
+  expect(probes).toMatchObject([{ type: "liveness", port: 81 }]);
+
+  const withExec = rendered({ livenessProbe: { exec: { command: ["check"] } } }, gate).master;
+  expect(withExec.livenessProbe?.exec?.command?.[0]).toBe("/run/metamaster-sync/hold");
+  expect(withExec.volumeMounts).toContainEqual(
+    expect.objectContaining({ mountPath: "/run/metamaster-sync" }),
+  );
+  expect(JSON.stringify(withExec)).not.toContain("LD_PRELOAD");
 });
+
+test.each([{ grpc: { port: 81 } }, { tcpSocket: { host: "other", port: 81 } }])(
+  "with HoldStart, a liveness probe that the sidecar can't run stays as it is: %j",
+  (livenessProbe) => {
+    const { master, probes } = rendered({ livenessProbe }, "HoldStart");
+    expect([master.livenessProbe, probes]).toEqual([livenessProbe, undefined]);
+  },
+);
 
 test.each(["HoldStart", "RoleAware"])(
   "with OnSync and %s, the probes that a sync can delay go through the sidecar",

@@ -4,7 +4,8 @@ import { sidecarGet } from "./sidecar-tls.ts";
 import { hasCommand, HOLD_PROGRAM } from "./sync-library.ts";
 import { masterContainerOf } from "./user-pod.ts";
 
-// Rewrites the master's probes so that they ask the sidecar first. Two settings need that:
+// Rewrites the master's probes so that they ask the sidecar first. That has three reasons:
+// - A liveness probe must not fail while the master is paused.
 // - With `gate: HoldProcess`, the master's container also runs on standbys. Its process is held
 //   there (it waits), and its probes must still succeed.
 // - With `durability: OnSync`, probes must not fail while the master waits for barriers.
@@ -58,9 +59,8 @@ export function probeSettings(spec: Spec): readonly ProbeSetting[] | undefined {
 }
 
 /**
- * Returns the fields to override in the master's container for `gate: HoldProcess` or `durability:
- * OnSync`: probes that ask the sidecar first, and, if the container sets a command, that command
- * wrapped in the program `hold`. Returns {} with neither setting.
+ * Returns the fields to override in the master's container: probes that ask the sidecar first, and
+ * with `gate: HoldProcess` or `durability: OnSync` its command, wrapped in the program `hold`.
  */
 export function wrappedCommandAndProbes(
   spec: Spec,
@@ -88,12 +88,13 @@ function probesForSidecar(
   });
 
   if (spec.gate === "HoldProcess") return all;
-  if (spec.durability !== "OnSync") return [];
-  // Leave the startup probe alone, because the start would count as finished if the sidecar let it
-  // pass. TCP probes need no help, because the kernel answers them.
-  return all.filter(({ type, probe: { exec, httpGet } }) => {
+  return all.filter(({ type, probe: { exec, httpGet, tcpSocket } }) => {
     const asksMaster = isSet(exec) || (isSet(httpGet) && !isSet(httpGet.host));
-    return type !== "startup" && asksMaster;
+    // The kernel answers a TCP probe, but only until a paused master's accept queue is full.
+    if (type === "liveness") return asksMaster || (isSet(tcpSocket) && !isSet(tcpSocket.host));
+    // Leave the startup probe alone, because the start would count as finished if the sidecar let
+    // it pass.
+    return type === "readiness" && spec.durability === "OnSync" && asksMaster;
   });
 }
 

@@ -1,5 +1,6 @@
 import type { V1Container, V1EnvVar, V1Volume, V1VolumeMount } from "@kubernetes/client-node";
 import type { Spec } from "../../../crds/src/index.ts";
+import { masterContainerOf } from "./user-pod.ts";
 
 // A preloaded library makes the master's fsync wait for the bucket (`durability: OnSync`) and holds
 // its process on a standby (`gate: HoldProcess`). The sidecar copies the library to this volume
@@ -13,9 +14,17 @@ const PRELOAD = "LD_PRELOAD";
 /** Holds the user's value of `LD_PRELOAD`, which can be a `valueFrom`. */
 const USER_PRELOAD = "METAMASTER_USER_LD_PRELOAD";
 
-/** Whether the pod needs the volume with the preloaded library and the program `hold`. */
-function needsSyncVolume({ durability, gate }: Spec): boolean {
+/** Whether the master's process needs the preloaded library, or the program `hold` in its place. */
+function needsLibrary({ durability, gate }: Spec): boolean {
   return durability === "OnSync" || gate === "HoldProcess";
+}
+
+/**
+ * Whether the pod needs the volume with the preloaded library and the program `hold`. The sidecar
+ * also needs it to answer for the master's liveness probe.
+ */
+function needsSyncVolume(spec: Spec): boolean {
+  return needsLibrary(spec) || Boolean(masterContainerOf(spec)?.livenessProbe);
 }
 
 /**
@@ -27,8 +36,8 @@ export function hasCommand({ command }: V1Container): boolean {
 }
 
 /**
- * Returns the in-memory volume for the preloaded library and the program `hold`, or [] unless the
- * spec has `durability: OnSync` or `gate: HoldProcess`.
+ * Returns the in-memory volume for the preloaded library and the program `hold`, or [] if the spec
+ * doesn't need it.
  */
 export function syncVolumes(spec: Spec): readonly V1Volume[] {
   if (!needsSyncVolume(spec)) return [];
@@ -63,7 +72,7 @@ export function withSyncLibrary(spec: Spec, container: V1Container): readonly V1
       ? [{ name: "METAMASTER_SYNC", value: `${DIRECTORY}/sync.sock` }]
       : [];
   // `hold` preloads the library itself, and also keeps the libraries that the image preloads.
-  if (!needsSyncVolume(spec) || hasCommand(container)) return [...env, ...sync];
+  if (!needsLibrary(spec) || hasCommand(container)) return [...env, ...sync];
 
   const isHeld = spec.gate === "HoldProcess";
   const library = `${DIRECTORY}/sync-barrier.so`;

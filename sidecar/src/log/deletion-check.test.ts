@@ -80,6 +80,8 @@ test("after a long silence an append is acknowledged only if the cluster still e
   await setup.empty();
   const appends = [wal("row", 6), draft("heartbeat")].map((each) => writer.append(each, never));
   for (const each of appends) await expect(each).rejects.toMatchObject({ code: "ClusterDeleted" });
+  // Such an entry must not let a paused master continue.
+  expect(writer.lastSentMs).toBeLessThanOrEqual(setup.clock.monotonicMs() - 60_000);
   expect(writer.fenced).toMatchObject({ code: "ClusterDeleted" });
   await expect(writer.append(wal("row", 9), never)).rejects.toMatchObject({
     code: "ClusterDeleted",

@@ -318,7 +318,7 @@ test("checkFence ignores an append that became durable during the check", async 
 });
 
 describe("an aborted append", () => {
-  test("that becomes durable later counts the lease from its first put", async () => {
+  test("that becomes durable later doesn't renew the lease", async () => {
     const { a, clock, writer } = await setUp();
     clock.spend(100);
     const late = Promise.withResolvers<undefined>();
@@ -334,7 +334,7 @@ describe("an aborted append", () => {
       call === "putIfAbsent" && key === logKey(2) ? gate.promise : undefined;
     const second = writer.append(wal("new", 3), never);
     await settle();
-    expect([writer.position.slot, writer.lastSentMs]).toEqual([1, 100]);
+    expect([writer.position.slot, writer.lastSentMs]).toEqual([1, 0]);
     gate.resolve(undefined);
     expect((await second).sentMs).toBe(1100);
     late.resolve(undefined);

@@ -131,7 +131,10 @@ export class BucketLogWriter implements LogWriter {
     return this.#position;
   }
 
-  /** Returns the monotonic time at which the last durable entry was first sent. */
+  /**
+   * Returns the monotonic time at which the last durable entry was first sent. An entry counts only
+   * once the cluster is known to exist, because this time lets a paused master continue.
+   */
   get lastSentMs(): number {
     return this.#lastSentMs;
   }
@@ -160,6 +163,7 @@ export class BucketLogWriter implements LogWriter {
   async append(draft: Draft, signal: AbortSignal): Promise<Appended> {
     const appended = await this.#enqueue(draft, signal);
     await this.#fenceIfDeleted(this.#deps.deletionCheck?.afterAppend(appended.sentMs, signal));
+    this.#lastSentMs = Math.max(this.#lastSentMs, appended.sentMs);
     return appended;
   }
 
@@ -318,7 +322,6 @@ export class BucketLogWriter implements LogWriter {
     this.#queue.shift();
     this.#lastHeader = header;
     this.#position = { slot, chain };
-    this.#lastSentMs = head.sentMs;
     head.detach();
     head.waiting = false;
     const appended = { header, position: this.#position, sentMs: head.sentMs, size: bytes.length };

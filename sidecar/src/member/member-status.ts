@@ -36,6 +36,7 @@ export interface MemberStatus {
   readonly lastUndo?: Undo | undefined;
   readonly undoDownload?: UndoDownload | undefined;
   readonly restarts: number;
+  readonly pauses: number;
   readonly fencedTotal: number;
   readonly masterRunning: boolean;
   /** This primary stops its master, so clients are not served. */
@@ -97,6 +98,7 @@ export function statusOf(shown: StatusSources): MemberStatus {
     lastUndo: fileSet?.lastUndo,
     undoDownload: shown.undos.download,
     restarts: status.restarts,
+    pauses: status.pauses,
     fencedTotal: status.fencedTotal,
     masterRunning: deps.master.running,
     isStopping: term?.isStopping === true || undefined,

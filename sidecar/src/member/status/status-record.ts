@@ -8,6 +8,8 @@ export class StatusRecord {
   masterExit: MasterExit | undefined;
   /** How often the master was restarted in place, without a failover. */
   restarts = 0;
+  /** How often the master was paused. */
+  pauses = 0;
   /** How often this member has lost leadership. */
   fencedTotal = 0;
   /** The last epoch that this member has begun to end for a switchover or an undo. */

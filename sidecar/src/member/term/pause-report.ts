@@ -2,11 +2,13 @@ import type { Timer } from "../../base/clock.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { MemberDeps } from "../member-deps.ts";
+import type { StatusRecord } from "../status/status-record.ts";
 
 /** A sidecar that notices its deadline later than this was not running itself. */
 const STALLED_MS = 250;
 
 interface PauseReportDeps extends Pick<MemberDeps, "clock" | "logger" | "master" | "hooks"> {
+  readonly status: Pick<StatusRecord, "pauses">;
   /** The term's registry. */
   readonly problems: Problems;
   /** Returns whether the primary needs the answers of a successor to lead. */
@@ -51,7 +53,8 @@ export class PauseReport {
   /** Records that leadership ran out at `sinceMs` (monotonic). Does nothing during a pause. */
   recordPaused(sinceMs: number): void {
     if (this.#pause !== undefined) return;
-    const { clock, hooks } = this.#deps;
+    const { clock, hooks, master, status } = this.#deps;
+    if (master.running) status.pauses += 1;
     const agoMs = clock.monotonicMs() - sinceMs;
     const since = new Date(clock.wallMs() - agoMs).toISOString();
     const message = `The master has been paused since ${since}, because ${this.#reason(agoMs)}`;

@@ -8,12 +8,15 @@ let world: World;
 let a: Machine;
 /** The calls of the hook `turnClientsAway`. */
 let turnedAway: boolean[];
+let isEvicted: boolean;
 
 beforeEach(async () => {
   world = new World();
   a = world.machine("a");
   turnedAway = [];
-  a.start({}, { hooks: { turnClientsAway: (isOn) => void turnedAway.push(isOn) } });
+  isEvicted = false;
+  const turnClientsAway = (isOn: boolean): void => void turnedAway.push(isOn);
+  a.start({}, { hooks: { turnClientsAway, isMasterEvicted: () => isEvicted } });
   await world.until(() => a.role === "Primary");
 });
 
@@ -42,6 +45,7 @@ test("the status reports a pause, and the same master continues after it", async
   await endOutage();
   await world.pass(20 * world.leaseMs);
   expect([a.master.epochs, a.master.ends, a.member.problems]).toEqual([[1], [], []]);
+  expect(a.member.status.pauses).toBe(1);
   expect(a.lines.join("\n")).toContain("The master continues after a pause of");
 });
 
@@ -96,6 +100,13 @@ test("a stop kills a paused master at once, and still ships its writes", async (
   world.log.cutOff.delete("a");
   await world.until(() => a.end !== undefined);
   expect([world.rows, world.log.last?.header.kind]).toEqual([["row"], "release"]);
+});
+
+test("a paused master is killed when its pod is deleted", async () => {
+  await pauseByOutage();
+  isEvicted = true;
+  await world.until(() => !a.master.running, world.leaseMs / 10);
+  expect(a.master.ends[0]?.exit.signal).toBe("SIGKILL");
 });
 
 test("the only member ends a term that is stuck, instead of staying paused", async () => {

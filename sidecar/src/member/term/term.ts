@@ -195,6 +195,7 @@ export class Term implements Primary, Holds {
     this.#problems.childUntil().watch("Shipping", () => this.#problem);
     this.#pauses = new PauseReport(config.leaseMs, {
       ...deps,
+      status: context.status,
       problems: this.#problems,
       hasSuccessor: () => this.succession?.grant !== undefined,
       logError: () => this.writer.lastError,
@@ -686,8 +687,17 @@ export class Term implements Primary, Holds {
     this.clock.runUntil(deadlines.stopMs);
 
     if (!this.clock.isPaused) this.#pauses.recordContinued();
-    else if (this.mayRenew) this.#pauses.recordPaused(deadlines.stopMs);
+    else if (this.mayRenew) this.#stayPaused(deadlines.stopMs);
     else this.lose(`it stopped renewing after too long in the phase ${this.#phase}`, undefined);
+  }
+
+  /** Reports a pause, and kills a master that can't react to the kubelet's SIGTERM because of it. */
+  #stayPaused(sinceMs: number): void {
+    const { config, deps } = this.#context;
+    this.#pauses.recordPaused(sinceMs);
+    if (!deps.master.running || deps.hooks?.isMasterEvicted?.() !== true) return;
+    // The next call tries again, and the end of the term reports a master that won't die.
+    this.track(deps.master.kill(config.killWithinMs)).catch(() => undefined);
   }
 
   /**

@@ -158,6 +158,8 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
   }
   if (config.gate === "HoldProcess") {
     shareWithMaster(syncDirectory, [SYNC_LIBRARY, HOLD_PROGRAM], "gate: HoldProcess");
+  } else if (config.probes.some(({ port }) => port === undefined)) {
+    shareWithMaster(syncDirectory, [HOLD_PROGRAM], "probes");
   }
 
   const { clock } = system;

@@ -323,7 +323,7 @@ async function probe({ member, request, query, within }: RouteCall): Promise<Ans
       "HttpNotFound",
       `The member doesn't answer for the master's ${type} probe.`,
       {
-        hint: "It does so with `gate: HoldProcess` or `durability: OnSync`, for probes with httpGet or tcpSocket.",
+        hint: "It does so for the probes with httpGet or tcpSocket that the operator has redirected to it.",
       },
     );
   }

@@ -35,6 +35,7 @@ const base: MemberStatus = {
   isWithoutLease: false,
   failovers: [],
   restarts: 2,
+  pauses: 0,
   fencedTotal: 3,
   masterRunning: true,
   isCompletingSwitchover: false,

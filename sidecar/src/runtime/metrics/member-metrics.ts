@@ -215,8 +215,13 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
 
     this.#addScrapedCounter(
       "fenced_total",
-      "Number of times this member stopped being primary because it could not renew its lease or another member took over",
+      "Number of times this member stopped being primary without handing over, usually because another member took over",
       () => status().fencedTotal,
+    );
+    this.#addScrapedCounter(
+      "master_pauses_total",
+      "Number of times the master was paused because this primary could not renew its leadership in time",
+      () => status().pauses,
     );
     this.#addScrapedCounter(
       "master_restarts_total",

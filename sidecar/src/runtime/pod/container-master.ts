@@ -389,7 +389,7 @@ export class ContainerMaster implements Master {
    * their deadline has passed and the watchdog doesn't answer. Logs errors, and never rejects.
    */
   async #watchProcesses(run: Run): Promise<void> {
-    const { clock, logger } = this.#deps;
+    const { clock, logger, watchdog } = this.#deps;
     const never = new AbortController().signal;
     let isLogged = false;
     let isUnguarded = false;
@@ -409,7 +409,9 @@ export class ContainerMaster implements Master {
         }
         isLogged = true;
       }
-      await pause(clock, run.processes.length === 0 ? openCheckIntervalMs : checkIntervalMs, never);
+      const intervalMs = run.processes.length === 0 ? openCheckIntervalMs : checkIntervalMs;
+      const leftMs = watchdog.untilMs - clock.monotonicMs();
+      await pause(clock, leftMs > 0 ? Math.min(leftMs, intervalMs) : intervalMs, never);
     }
   }
 

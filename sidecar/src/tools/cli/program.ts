@@ -202,7 +202,7 @@ function addWatchdog(program: Command): void {
     .command("watchdog", { hidden: true })
     .summary("stop the master if the sidecar can't")
     .description(
-      'Kills the master if the sidecar is gone or has not renewed its lease in time. The watchdog runs next to `metamaster sidecar` in a container of its own, so that it survives if the sidecar is killed. It needs the same user and the same data directory as the sidecar, and refuses to run outside a pod.\n\nThe sidecar\'s setting `watchdogSocket` must point to the socket given with --socket. To save memory, the watchdog reads no configuration. Run it with NODE_OPTIONS="--max-old-space-size=16 --max-semi-space-size=1".',
+      'Pauses the master while the sidecar has not renewed its lease in time, and kills it if the sidecar is gone. The watchdog runs next to `metamaster sidecar` in a container of its own, so that it survives if the sidecar is killed. It needs the same user and the same data directory as the sidecar, and refuses to run outside a pod.\n\nThe sidecar\'s setting `watchdogSocket` must point to the socket given with --socket. To save memory, the watchdog reads no configuration. Run it with NODE_OPTIONS="--max-old-space-size=16 --max-semi-space-size=1".',
     )
     .requiredOption("--socket <path>", "socket to listen on, on a volume shared with the sidecar")
     .requiredOption("--data <directory>", "absolute path of the data directory")
