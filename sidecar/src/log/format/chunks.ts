@@ -42,6 +42,14 @@ export class BlockDigests {
     return result;
   }
 
+  /** Returns a copy whose first `blocks` digests are those of `other`. */
+  withFirstOf(other: BlockDigests, blocks: number): BlockDigests {
+    const result = new BlockDigests();
+    result.#digests.set(this.#digests);
+    result.#digests.set(other.#digests.subarray(0, blocks * DIGEST_BYTES));
+    return result;
+  }
+
   /** Whether the block with this index has another digest in `other`. */
   differs(other: BlockDigests, block: number): boolean {
     return !this.#blockDigest(block).equals(other.#blockDigest(block));

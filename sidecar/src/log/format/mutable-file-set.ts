@@ -264,11 +264,7 @@ export class MutableFileSet {
     if (!Number.isSafeInteger(grown)) throw historyInvalidError(slot, `${file} becomes too large`);
 
     const next = known ?? { kind: "append", firstSlot: slot };
-    const before = known?.crc32c ?? 0;
-    const crc32c =
-      operation.crc32c === undefined
-        ? extendCrc(before, bytes)
-        : combineCrc(before, operation.crc32c, bytes.length);
+    const crc32c = checksumAfter(known?.crc32c ?? 0, operation);
     this.#put(this.#files, file, { ...next, ...accessOf(operation), size: grown, crc32c });
   }
 
@@ -458,6 +454,11 @@ export function isAboutObjects(kind: EntryKind): boolean {
 export function withChecksum(operation: Operation): Operation {
   if (operation.type !== "append") return operation;
   return { ...operation, crc32c: extendCrc(0, operation.bytes) };
+}
+
+/** Returns the CRC32C of a file that had the checksum `before`, after this append. */
+export function checksumAfter(before: number, { bytes, crc32c }: OperationOf<"append">): number {
+  return crc32c === undefined ? extendCrc(before, bytes) : combineCrc(before, crc32c, bytes.length);
 }
 
 /** Picks the permissions and the owner that an operation sets for a file. */

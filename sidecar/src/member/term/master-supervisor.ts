@@ -184,7 +184,8 @@ export class MasterSupervisor {
       if (!(await pause(clock, pauseMs, signal))) return;
 
       try {
-        await replication.checkBeforeRestart(term.shipper.fileSet, term.isShipped, signal);
+        const { fileSetBeforeRestart } = term.shipper;
+        await replication.checkBeforeRestart(fileSetBeforeRestart, term.isShipped, signal);
         if (deps.damage.error !== undefined) throw deps.damage.error;
       } catch (error) {
         if (signal.aborted) return;
@@ -281,6 +282,9 @@ export class MasterSupervisor {
   #mayGiveWay({ term, hasHotStandby }: Supervised): boolean {
     // The master of a deleted pod has not failed, and the stop that follows hands over as quickly.
     const isEvicted = this.#deps.deps.hooks?.isMasterEvicted?.() === true;
+    // A takeover needs the bucket, and a restart doesn't.
+    const { pieces } = term.writer;
+    if (pieces?.mayBeCutOff === true || pieces?.isBehind === true) return false;
     return term.isShipped && !isEvicted && hasHotStandby();
   }
 

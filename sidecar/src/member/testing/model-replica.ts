@@ -240,6 +240,10 @@ export class ModelShipper implements Shipper {
     await this.checkpoint("Start", signal);
   }
 
+  get fileSetBeforeRestart(): FileSet {
+    return this.fileSet;
+  }
+
   async shipBeforeRestart(signal: AbortSignal): Promise<void> {
     await this.barrier(signal);
   }

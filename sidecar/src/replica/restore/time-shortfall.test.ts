@@ -19,6 +19,17 @@ test.each<[string, string, readonly Step[], number | "complete" | "given up"]>([
   ["OnReply", "an entry of pieces", [{ ms: 100, pieces: [6, 6] }], 2],
   ["OnReply", "a write that waited for the bucket", [{ ms: 100, pieces: [5, 5] }], "complete"],
   ["OnReply", "a group", group, "complete"],
+  ["OnReply", "a checkpoint of pieces", [{ kind: "checkpoint", ms: 100, pieces: [6, 6] }], 2],
+  [
+    "OnReply",
+    "the end of a group of pieces",
+    [
+      { ms: -50, more: true, pieces: [6, 8] },
+      { ms: 100, pieces: [8, 8] },
+    ],
+    3,
+  ],
+  ["OnReply", "an unfinished group of pieces", [{ ms: 9, more: true, pieces: [6, 6] }], "complete"],
   ["OnReply", "a release", [{ kind: "release", ms: 100 }], "complete"],
   ["OnReply", "an accepted loss", [{ kind: "release", ms: 100, acceptedLoss: {} }], "given up"],
   ["Async", "any write", [{ ms: 100 }], 2],

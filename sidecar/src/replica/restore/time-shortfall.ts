@@ -48,7 +48,13 @@ export async function findShortfall(
 
   const completeUntil = last && new Date(last.wallTimeMs).toISOString();
   if (next.acceptedLoss !== undefined) return { completeUntil, nextSlot: undefined };
-  if (hasPieces(next, last)) return { completeUntil, nextSlot: next.slot };
+  // A group takes effect with its last entry, which may also have later pieces.
+  const endSlot = next.more ? await findNextWrites(headerAt, next.slot) : next.slot;
+  if (endSlot !== undefined) {
+    const end = next.more ? await headerAt(endSlot) : next;
+    const before = next.more ? await headerAt(endSlot - 1) : last;
+    if (end !== undefined && hasPieces(end, before)) return { completeUntil, nextSlot: endSlot };
+  }
 
   // Any other entry is stored before a barrier for its writes succeeds. But with `Async`, the
   // master acknowledges writes without a barrier.
@@ -73,11 +79,12 @@ type HeaderAt = (slot: number) => Promise<EntryHeader | undefined>;
 
 /**
  * Returns whether the entry is made of pieces, which were acknowledged one by one. If the entry
- * before it is unknown, any WAL with tails counts.
+ * before it is unknown, any entry with data and tails counts.
  */
 function hasPieces({ kind, successor }: EntryHeader, before: EntryHeader | undefined): boolean {
   const logged = successor?.tails?.logged ?? 0;
-  return kind === "wal" && logged > (before?.successor?.tails?.logged ?? 0);
+  const hasData = kind === "wal" || kind === "checkpoint";
+  return hasData && logged > (before?.successor?.tails?.logged ?? 0);
 }
 
 /**

@@ -47,7 +47,8 @@ test.each([
   { what: "a small file", sizes: [MIB - 1], ms: 60_000, isProblem: false },
 ])("a wait of $ms ms for $what is a problem: $isProblem", ({ sizes, ms, isProblem }) => {
   let nowMs = 0;
-  const awaited = new AwaitedFiles(Object.assign(new SystemClock(), { monotonicMs: () => nowMs }));
+  const clock = Object.assign(new SystemClock(), { monotonicMs: () => nowMs });
+  const awaited = new AwaitedFiles(clock, { isBehind: false });
   for (const [index, size] of sizes.entries()) awaited.add(`${index}.tar`, size);
   awaited.remove("1.tar");
   nowMs = ms;
@@ -65,7 +66,7 @@ test.each([
   ({ roundMs, pauseMs, isProblem }) => {
     let nowMs = 0;
     const clock = Object.assign(new SystemClock(), { monotonicMs: () => nowMs });
-    const awaited = new AwaitedFiles(clock);
+    const awaited = new AwaitedFiles(clock, { isBehind: false });
     for (let round = 0; round < 5; round++) {
       awaited.endRound();
       nowMs += pauseMs;

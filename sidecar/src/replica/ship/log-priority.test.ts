@@ -9,21 +9,21 @@ import { LogPriority } from "./log-priority.ts";
 const CONFIG = { wal: { maxDelayMs: 500 }, backlogBytesMax: 1000 };
 
 test.each([
-  { log: "is behind", bytes: 5000, ageMs: 1001, isBusy: true, sentBytes: 800 },
-  { log: "catches up sooner", bytes: 1300, ageMs: 1001, isBusy: true, sentBytes: 300 },
-  { log: "is busy but on time", bytes: 5000, ageMs: 1000, isBusy: true, sentBytes: 0 },
-  { log: "is late with little to send", bytes: 1000, ageMs: 9000, isBusy: true, sentBytes: 0 },
-  { log: "waits for a table", bytes: 5000, ageMs: 9000, isBusy: false, sentBytes: 0 },
+  { log: "is behind", bytes: 5000, ageMs: 1001, isUploading: true, sentBytes: 800 },
+  { log: "catches up sooner", bytes: 1300, ageMs: 1001, isUploading: true, sentBytes: 300 },
+  { log: "is busy but on time", bytes: 5000, ageMs: 1000, isUploading: true, sentBytes: 0 },
+  { log: "is late with little to send", bytes: 1000, ageMs: 9000, isUploading: true, sentBytes: 0 },
+  { log: "waits for a table", bytes: 5000, ageMs: 9000, isUploading: false, sentBytes: 0 },
 ])(
   "if the log $log, it sends $sentBytes bytes before 100 bytes of a table",
-  async ({ bytes, ageMs, isBusy, sentBytes }) => {
+  async ({ bytes, ageMs, isUploading, sentBytes }) => {
     const lag = new Lag();
     lag.recordSeen(bytes, 0);
     const clock = Object.assign(new SystemClock(), {
       monotonicMs: () => ageMs,
       sleep: async () => lag.recordSettled(100),
     });
-    const priority = new LogPriority(CONFIG, { clock, lag, appendQueue: { isBusy } });
+    const priority = new LogPriority(CONFIG, { clock, lag, appendQueue: { isUploading } });
     await priority.waitForTurn(100, AbortSignal.timeout(5000));
     expect(lag.settledBytes).toBe(sentBytes);
   },

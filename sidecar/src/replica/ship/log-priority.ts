@@ -20,7 +20,7 @@ interface LogPriorityConfig {
 interface LogPriorityDeps {
   readonly clock: Clock;
   readonly lag: Pick<Lag, "bytes" | "seconds" | "settledBytes">;
-  readonly appendQueue: Pick<AppendQueue, "isBusy">;
+  readonly appendQueue: Pick<AppendQueue, "isUploading">;
 }
 
 /**
@@ -53,7 +53,7 @@ export class LogPriority {
   get #isLogBehind(): boolean {
     const { clock, lag, appendQueue } = this.#deps;
     const { wal, backlogBytesMax } = this.#config;
-    if (!appendQueue.isBusy || lag.bytes <= backlogBytesMax) return false;
+    if (!appendQueue.isUploading || lag.bytes <= backlogBytesMax) return false;
     return 1000 * lag.seconds(clock.monotonicMs()) > wal.maxDelayMs + BEHIND_MS;
   }
 }

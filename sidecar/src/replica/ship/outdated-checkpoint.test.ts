@@ -1,5 +1,6 @@
 import { readdir } from "node:fs/promises";
 import { afterEach, expect, test } from "@jest/globals";
+import { untilAborted } from "../../base/concurrency/scope.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
@@ -19,10 +20,10 @@ afterEach(async () => {
 });
 
 class HookedBucket extends MemoryBucket {
-  before: (key: string) => Promise<void> = async () => undefined;
+  before: (key: string, signal: AbortSignal) => Promise<void> = async () => undefined;
 
   override async put(key: string, source: ByteSource, call: CallOptions): Promise<void> {
-    await this.before(key);
+    await this.before(key, call.signal ?? new AbortController().signal);
     await super.put(key, source, call);
   }
 }
@@ -55,13 +56,16 @@ test("links of one attempt count for the next if tables are compacted away durin
   ).toEqual([]);
 });
 
-test("WAL waits for a checkpoint that was out of date several times", async () => {
+test.each([
+  ["until it is uploaded", false],
+  ["only until the log is behind", true],
+])("WAL waits for a checkpoint that was out of date several times, %s", async (_, hasTails) => {
   const bucket = new HookedBucket();
   let isBlocking = false;
   const warn = (_fields: unknown, message: string): void => {
     isBlocking ||= message.startsWith("The master changes its files faster");
   };
-  await open({ bucket, databases: ["db", "other"], logger: { ...silent, warn } });
+  await open({ bucket, hasTails, databases: ["db", "other"], logger: { ...silent, warn } });
   const database = await bench.create();
   const other = await bench.create("other");
   bench.start();
@@ -74,7 +78,16 @@ test("WAL waits for a checkpoint that was out of date several times", async () =
   };
   let uploads = 0;
   let isIngesting = false;
-  bucket.before = async (key) => {
+  const { pieces } = bench.writer;
+  let hasWrittenInOutage = false;
+  bucket.before = async (key, signal) => {
+    if (isBlocking && pieces !== undefined && !hasWrittenInOutage) {
+      pieces.isBehind = true;
+      await database.put(1);
+      await untilAborted(bench.barrier(), signal);
+      hasWrittenInOutage = true;
+      pieces.isBehind = false;
+    }
     if (!key.includes("/db/") || isBlocking || isIngesting) return;
     uploads++;
     await another();
@@ -89,6 +102,7 @@ test("WAL waits for a checkpoint that was out of date several times", async () =
   await bench.checkpoint();
   expect(uploads).toBeGreaterThanOrEqual(3);
   expect(isBlocking).toBe(true);
+  expect(hasWrittenInOutage).toBe(hasTails);
   bucket.before = async () => undefined;
   await bench.barrier();
   expect(await bench.prefixes()).toBe(database.last);

@@ -3,6 +3,7 @@ import type { ReplicatedPath } from "../../log/format/entry.ts";
 import type { MutableFileSet } from "../../log/format/mutable-file-set.ts";
 import { Listings } from "../disk/files/listing.ts";
 import { AppendQueue, type AppendQueueDeps } from "./append/append-queue.ts";
+import { BacklogWatch } from "./append/backlog-watch.ts";
 import { EntryBatcher } from "./append/entry-batcher.ts";
 import type { ShipWalDeps } from "./append/ship-wal.ts";
 import { Checkpoints } from "./checkpoint/checkpoints.ts";
@@ -26,6 +27,7 @@ import { WalRetention } from "./wal-retention.ts";
 export interface ShipParts {
   readonly required: RequiredCheckpoint;
   readonly files: MasterFiles;
+  readonly shipped: ShippedFileSet;
   readonly appendQueue: AppendQueue;
   readonly uploader: Uploader;
   readonly newTables: NewTables;
@@ -56,11 +58,14 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
   const links = new Links(fs, layout);
   const shipped = new ShippedFileSet(deps.fileSet);
   const buffers = new BufferPool(bodyBytesMax);
-  const shared = { ...deps, links, shipped, buffers, listings: new Listings(fs, clock) };
+  const backlog = new BacklogWatch(deps);
+  // With tails, the bucket may have been unavailable for a moment without anybody knowing.
+  const awaitedBytesMax = (): number => (backlog.hasTails ? 0 : backlogBytesMax);
+  const listings = new Listings(fs, clock);
+  const shared = { ...deps, links, shipped, buffers, listings, backlog, awaitedBytesMax };
   const required = new RequiredCheckpoint(logger);
   const files = new MasterFiles(config, {
     ...shared,
-    backlogBytesMax,
     harmlessFilters,
     master,
     partBytesMax: EntryBatcher.operationBytesMax(bodyBytesMax),
@@ -97,6 +102,7 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
     ...shipWalDeps,
     databases,
     extraFiles,
+    dataDirectory: layout.dataDirectory,
     required,
     uploader,
     snapshotter,
@@ -116,6 +122,7 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
   const walRetention = new WalRetention(clock, config.wal, {
     databases,
     links,
+    backlog,
     problems: deps.problems,
     isGroupOpen: () => appendQueue.isGroupOpen,
     restartCheckpoint: () => checkpoints.restartBackground(),
@@ -124,6 +131,7 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
   return {
     required,
     files,
+    shipped,
     appendQueue,
     uploader,
     newTables,

@@ -31,7 +31,7 @@ export interface ShipStatus extends UploadStatus {
    * tails.
    */
   readonly successorLagSeconds?: number | undefined;
-  /** The largest extra file that the current round still has to read or upload. */
+  /** The largest file that the current round still has to read or upload. */
   readonly awaitedFile?: AwaitedFile | undefined;
   readonly unprotectedFiles: readonly UnprotectedFile[];
   /** The disk space that only the sidecar's links and copies of the master's files use. */
@@ -147,6 +147,11 @@ export interface Shipper {
   recordOtherEntry(draft: Draft, appended: Appended): void;
   /** The file set at the last entry that the bucket has stored. */
   readonly fileSet: FileSet;
+  /**
+   * The files with which to compare the disk after `shipBeforeRestart`. Unlike `fileSet`, it also
+   * has the writes that are only in the tails.
+   */
+  readonly fileSetBeforeRestart: FileSet;
   /**
    * Whether the shipper has stopped for good, so that nothing more can be shipped in this epoch.
    */

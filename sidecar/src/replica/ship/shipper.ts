@@ -45,6 +45,8 @@ import { makeShipParts, type ShipParts } from "./ship-parts.ts";
 import { barrierFailed } from "./ship-errors.ts";
 import type { CheckpointReason, ShippedCut, Shipper, ShipStatus } from "./ship-types.ts";
 import { type ChangingFile, type Cut } from "./source/cut.ts";
+import { walAppendsOf } from "./source/master-files.ts";
+import { StoredRounds } from "./stored-rounds.ts";
 import type { ManifestPositions } from "../disk/database/covered-manifests.ts";
 import type { IsShipped } from "../disk/primary-state.ts";
 
@@ -72,6 +74,10 @@ export class PrimaryShipper implements Shipper {
   readonly #files: ShipParts["files"];
   /** The file set according to the entries that the bucket has stored. */
   readonly #fileSet: MutableFileSet;
+  /** The same with the entries in flight and the pieces. */
+  readonly #shipped: ShipParts["shipped"];
+  /** `#shipped` after the last writes of a master that has exited, until the next one starts. */
+  #beforeRestart: FileSet | undefined;
   readonly #required: ShipParts["required"];
   readonly #cuts: ShipParts["cuts"];
   readonly #appendQueue: ShipParts["appendQueue"];
@@ -87,6 +93,7 @@ export class PrimaryShipper implements Shipper {
   readonly #suspicion: Suspicion;
   readonly #saver: StateSaver;
   readonly #coveredSaver: CoveredSaver;
+  readonly #storedRounds: StoredRounds;
   readonly #lag = new Lag();
   /**
    * For each round that is not acknowledged yet, oldest first: the earliest monotonic time at which
@@ -128,6 +135,7 @@ export class PrimaryShipper implements Shipper {
     ({
       required: this.#required,
       files: this.#files,
+      shipped: this.#shipped,
       appendQueue: this.#appendQueue,
       uploader: this.#uploader,
       newTables: this.#newTables,
@@ -142,6 +150,7 @@ export class PrimaryShipper implements Shipper {
       lag: this.#lag,
       master: () => processState(this.#master),
       isFinishing: () => this.#isFinishing,
+      onAcknowledged: (draft) => this.#files.recordAcknowledged(draft),
       onStored: (draft, appended) => this.#recordStored(draft, appended),
       onSynced: (ms) => this.#groupCommit.recordPutLatency(ms),
       onShipped: (bytes) => {
@@ -150,6 +159,11 @@ export class PrimaryShipper implements Shipper {
       onUploaded: () => this.#pacer.wake(),
       uploadDueMs: () => this.#pacer.unseenSinceMs + config.wal.maxDelayMs,
     }));
+
+    this.#storedRounds = new StoredRounds({
+      untilStored: () => this.#appendQueue.stored("Eventually"),
+      onError: (error) => this.#abortIfAssertionFailed(error),
+    });
 
     this.#pacer = new Pacer(fs, clock, {
       wal: config.wal,
@@ -316,18 +330,21 @@ export class PrimaryShipper implements Shipper {
     if (absent !== undefined) throw barrierFailed(absent);
   }
 
-  /**
-   * Records that the master is about to start, ships all writes on the disk, and waits until the
-   * bucket has them.
-   */
-  async #shipBeforeStart(signal: AbortSignal): Promise<ShippedCut> {
+  /** See `Shipper.fileSetBeforeRestart`. */
+  get fileSetBeforeRestart(): FileSet {
+    return this.#beforeRestart ?? this.fileSet;
+  }
+
+  /** Waits until `fileSet` has everything that was shipped before the call. */
+  untilStored(signal: AbortSignal): Promise<void> {
+    return untilAborted(this.#appendQueue.stored(), signal);
+  }
+
+  /** Records that the master is about to start, and makes all writes on the disk durable. */
+  #shipBeforeStart(signal: AbortSignal): Promise<ShippedCut> {
     this.#enter({ name: "Starting", equalsFileSet: startsWithFileSet(this.#master) });
     this.#files.extraFiles.compareAll();
-    const shipped = await this.barrier(signal);
-    // A barrier may rely on the tails, but the file set has only the entries in the bucket. The
-    // disk is compared with it next.
-    await untilAborted(this.#appendQueue.stored(), signal);
-    return shipped;
+    return this.barrier(signal);
   }
 
   /**
@@ -337,6 +354,7 @@ export class PrimaryShipper implements Shipper {
   recordMasterStart(): void {
     const needsCheckpoint = !startsWithFileSet(this.#master);
     this.#enter({ name: "Running" });
+    this.#beforeRestart = undefined;
     this.#files.extraFiles.lists.setMasterExited(false);
     for (const database of this.#files.databases) database.recordMasterStart();
     if (needsCheckpoint) {
@@ -450,8 +468,8 @@ export class PrimaryShipper implements Shipper {
   }
 
   /**
-   * The error to report while writes wait for large extra files or a filtered compaction. It is
-   * undefined during the first upload of the databases, which the status reports by itself.
+   * The error to report while writes wait for the upload of files, or for a filtered compaction. It
+   * is undefined during the first upload of the databases, which the status reports by itself.
    */
   get #delayError(): Error | undefined {
     const problem = this.#uploader.awaited.problem ?? this.#cuts.filterProblem;
@@ -638,6 +656,7 @@ export class PrimaryShipper implements Shipper {
       // Only a round that began after the master exited has all of its writes.
       if (master.name === "Starting" && master === this.#master) {
         master.equalsFileSet = this.#required.cause === undefined && this.#files.expectRestart();
+        this.#beforeRestart = this.#shipped.forComparison(this.fileSet);
       }
       const isNew = this.#shippedBytes > bytesBefore;
       this.#saver.recordCut(round.wallMs, cut.extraFiles);
@@ -681,8 +700,8 @@ export class PrimaryShipper implements Shipper {
 
   /**
    * Waits until a round's cut is durable, and then answers its barriers, or rejects them on
-   * failure. Once the bucket has the cut, it records that for the saved state and releases the
-   * shipped WALs. Never rejects.
+   * failure. It then releases the shipped WALs. Once the bucket has the cut, that is recorded for
+   * the saved state. Never rejects.
    *
    * The log writer has all of the cut, so the cut is durable once everything appended so far is.
    * That also holds for a round with nothing new. Another member's claim after those entries does
@@ -695,15 +714,14 @@ export class PrimaryShipper implements Shipper {
   ): Promise<void> {
     const extraBytes = this.#files.extraFiles.takeLag();
     const manifests = this.#required.cause ? undefined : this.#files.coveredManifests;
+    const { wallMs } = round;
+    const { extraFiles } = shipped.cut;
+    this.#storedRounds.whenStored(() => {
+      this.#saver.recordShippedThrough(wallMs, extraFiles);
+      if (manifests !== undefined) this.#coveredSaver.recordCovered(manifests);
+    });
+
     try {
-      // Begin both waits now, so that neither includes the entries of later rounds.
-      const stored = this.#appendQueue.stored("Eventually").then(
-        () => true,
-        (error: unknown) => {
-          this.#abortIfAssertionFailed(error);
-          return false;
-        },
-      );
       this.#unacknowledgedSinceMs.push(this.#pacer.unseenSinceMs);
       await this.#appendQueue.acknowledged();
       this.#unacknowledgedSinceMs.shift();
@@ -712,9 +730,7 @@ export class PrimaryShipper implements Shipper {
       if (callers.length > 0) this.#groupCommit.recordAnswered(callers.length);
       resolveAll(callers, this.#answerOf(shipped));
 
-      if (!(await stored)) return;
-      this.#saver.recordShippedThrough(round.wallMs, shipped.cut.extraFiles);
-      if (manifests !== undefined) this.#coveredSaver.recordCovered(manifests);
+      this.#walRetention.recordRoundDurable();
       await this.#files.releaseShipped();
     } catch (error) {
       this.#abortIfAssertionFailed(error);
@@ -814,7 +830,7 @@ export class PrimaryShipper implements Shipper {
     if (draft.isAcknowledged !== true) {
       this.#groupCommit.recordPutLatency(this.#deps.clock.monotonicMs() - appended.sentMs);
     }
-    this.#lag.recordSettled(this.#files.recordStored(draft));
+    for (const { size } of walAppendsOf(draft)) this.#lag.recordSettled(size);
   }
 
   /**

@@ -1,6 +1,7 @@
 import type { Clock } from "../../base/clock.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import type { Problems } from "../../base/problems.ts";
+import type { BacklogWatch } from "./append/backlog-watch.ts";
 import type { Links, RetainedBytes } from "./source/links.ts";
 import type { ShippedDatabase } from "./source/shipped-database.ts";
 
@@ -17,6 +18,7 @@ export interface WalRetentionConfig {
 export interface WalRetentionDeps {
   readonly databases: () => readonly ShippedDatabase[];
   readonly links: Links;
+  readonly backlog: Pick<BacklogWatch, "isBehind">;
   /**
    * Returns whether a group of entries is being appended. Its files must stay until it is complete.
    */
@@ -38,6 +40,7 @@ export class WalRetention {
   #lastPeekMs: number;
   #lastRoundMs = Infinity;
   #lastMeasuredMs = Number.NEGATIVE_INFINITY;
+  #lastDurableMs = Number.NEGATIVE_INFINITY;
   #isStopped = false;
   /** The disk space that only the links and copies used at the last measurement. */
   retainedBytes = 0;
@@ -56,6 +59,11 @@ export class WalRetention {
   recordRoundStart(): void {
     this.#lastRoundMs = this.#clock.monotonicMs();
     this.#lastPeekMs = this.#lastRoundMs;
+  }
+
+  /** Records that all writes of a round have become durable. */
+  recordRoundDurable(): void {
+    this.#lastDurableMs = this.#clock.monotonicMs();
   }
 
   /** Tells `run` to return after one last pass. It doesn't wait for that. */
@@ -118,9 +126,18 @@ export class WalRetention {
       ({ wals, tables } = await this.#measure());
     }
 
-    if (wals <= maxRetainedBytes || isGroupOpen()) return;
+    if (wals <= maxRetainedBytes || isGroupOpen() || this.#areTailsTakingWal) return;
     for (const database of databases()) await database.wals.dropUnshipped(isGroupOpen);
     await this.#measure();
+  }
+
+  /**
+   * Whether the tails still take writes although the bucket doesn't. They will soon have the
+   * retained WALs too, whereas a checkpoint in their place would stop all writes.
+   */
+  get #areTailsTakingWal(): boolean {
+    const isRecent = this.#clock.monotonicMs() - this.#lastDurableMs < MEASURE_MS;
+    return isRecent && this.#deps.backlog.isBehind;
   }
 
   /** Returns the disk space that only the links and copies use, and updates `retainedBytes`. */

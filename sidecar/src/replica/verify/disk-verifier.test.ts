@@ -207,6 +207,7 @@ describe("on a primary", () => {
         fileSet: { ...fileSet, files: new Map([[path, table]]) },
         needs: () => false,
         barrier: refuse,
+        untilStored: async () => {},
         checkpoint: refuse,
       };
       await expect(

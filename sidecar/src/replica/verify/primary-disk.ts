@@ -14,6 +14,7 @@ interface Shipping {
   /** Returns whether a database certainly needed this file when the shipper last looked. */
   needs(file: ReplicatedPath): boolean;
   barrier(signal: AbortSignal): Promise<unknown>;
+  untilStored(signal: AbortSignal): Promise<void>;
   checkpoint(reason: "Repair", signal: AbortSignal): Promise<unknown>;
 }
 
@@ -66,6 +67,8 @@ export function primaryDisk(replica: ReplicaDeps, shipper: Shipping): VerifiedDi
       const suspected = await findFault(path, signal);
       if (suspected === undefined) return;
       if (suspected === MISSING && damage.error === undefined) await waitForRemoval(path, signal);
+      // The file set lacks what is only in the tails, such as a database that has replaced this one.
+      await shipper.untilStored(signal);
       // Only a checkpoint ships a new version of a small file. A barrier doesn't.
       if (shipper.fileSet.files.get(path)?.kind === "small") {
         await shipper.checkpoint("Repair", signal);

@@ -2,7 +2,7 @@ import { assert } from "../../../base/assert.ts";
 import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { patchBytes } from "../../../log/format/chunks.ts";
 import type { Operation } from "../../../log/format/entry.ts";
-import { objectsIn, withChecksum } from "../../../log/format/mutable-file-set.ts";
+import { withChecksum } from "../../../log/format/mutable-file-set.ts";
 import type { Appended, Draft, LogWriter } from "../../../log/log-types.ts";
 import type { ShippedFileSet } from "../source/shipped-file-set.ts";
 
@@ -10,6 +10,8 @@ import type { ShippedFileSet } from "../source/shipped-file-set.ts";
  * The most drafts that may await their acknowledgement. One is uploaded while the next is encoded.
  */
 const IN_FLIGHT_MAX = 2;
+/** Drafts are not sized for smaller pieces than this, which would have almost no room for data. */
+const PIECE_BODY_BYTES_MIN = 3 * 1024;
 
 /** A summary of some `wal` drafts, which carry the master's new writes. */
 export interface AppendedWrites {
@@ -31,6 +33,8 @@ export interface AppendQueueDeps {
    * operations have been released by then, so only their lengths may be used.
    */
   readonly onStored: (draft: Draft, appended: Appended) => void;
+  /** Called for each draft, in order, as soon as the bucket or both tails have it. */
+  readonly onAcknowledged: (draft: Draft) => void;
   /** Called with the milliseconds that it took to sync a piece to both tails. */
   readonly onSynced?: (ms: number) => void;
   /** Returns the monotonic time at which the upload of the data that is appended now must begin. */
@@ -41,8 +45,9 @@ export interface AppendQueueDeps {
  * Passes drafts (entries that have no slot yet) to the log writer in order, and lets the caller
  * prepare the next draft while earlier ones are in flight.
  *
- * With `barrier.waitFor: Standby`, a draft may be sent as a "piece". A piece is acknowledged once
- * the tails of the primary and the successor have it, and reaches the bucket later.
+ * While there are tails, every draft that fits is sent as a "piece". A piece is acknowledged once
+ * the tails of the primary and the successor have it, and reaches the bucket later, possibly hours
+ * later. Any other draft waits for the bucket, and so do all drafts after it.
  *
  * An entry fails only if the epoch is fenced or over, or if an assertion fails. Nothing may follow
  * it, so every later call rejects with its error.
@@ -54,6 +59,8 @@ export class AppendQueue {
   readonly #inFlight: Promise<void>[] = [];
   /** How many drafts in `#inFlight` go straight to the bucket, and not as pieces. */
   #entries = 0;
+  /** The bytes of WALs and MANIFESTs in the pieces that the log lacks. */
+  #unloggedBytes = 0;
   #writes = NO_WRITES;
   #groups = 0;
   /** The kind of the last draft, if it has announced that more of its group follows. */
@@ -65,6 +72,7 @@ export class AppendQueue {
     this.#shipped = shipped;
     this.#deps = deps;
     writer.pieces?.onLogged((draft, appended) => {
+      this.#unloggedBytes -= appendedBytesOf(draft);
       if (this.#failure === undefined && !deps.signal.aborted) deps.onStored(draft, appended);
     });
   }
@@ -74,9 +82,23 @@ export class AppendQueue {
     return this.#deps.signal;
   }
 
-  /** Returns the size of an entry body that can be uploaded in time, if the writer estimates it. */
+  /**
+   * Returns the best size for the body of a draft, if there is one: it fits into a piece, and can
+   * be uploaded in time.
+   */
   get bodyBytesTarget(): number | undefined {
-    return this.#writer.bodyBytesTarget;
+    const { pieces, bodyBytesTarget } = this.#writer;
+    if (pieces?.hasTails !== true || pieces.bodyBytesMax < PIECE_BODY_BYTES_MIN) {
+      return bodyBytesTarget;
+    }
+    // Failed uploads shrink the writer's target, and each small piece would cost its own sync.
+    if (pieces.isBehind) return pieces.bodyBytesMax;
+    return Math.min(pieces.bodyBytesMax, bodyBytesTarget ?? Infinity);
+  }
+
+  /** Returns whether the draft can be a piece now, and so need not wait for the bucket. */
+  fitsPiece(draft: Draft): boolean {
+    return this.#writer.pieces?.accepts(draft) === true;
   }
 
   /** Returns a summary of the `wal` drafts that were appended since the last call. */
@@ -122,6 +144,11 @@ export class AppendQueue {
     return this.#inFlight.length > 0;
   }
 
+  /** Returns true while the log has something to upload: an entry, or WAL in the tails. */
+  get isUploading(): boolean {
+    return this.isBusy || this.#unloggedBytes > 0;
+  }
+
   /** Waits until no draft awaits its acknowledgement. Rejects if an entry has failed. */
   async idle(): Promise<void> {
     while (this.isBusy) await this.#inFlight[0];
@@ -137,27 +164,27 @@ export class AppendQueue {
     await this.ready();
 
     const { pieces } = this.#writer;
-    const isPiece = isPlainWal(draft) && !this.isInsideGroup && pieces?.accepts(draft) === true;
+    const isPiece = pieces?.accepts(draft) === true;
     // Without this wait, one ordinary entry in flight would make all later drafts wait for the
     // bucket too.
     if (isPiece && this.#entries > 0) await this.idle();
     if (isPiece && !pieces.hasRoom(draft)) await pieces.untilRoom(draft, this.signal);
 
-    this.#admit(draft, isPiece);
+    const admitted = isPiece ? draft : withChecksums(draft);
+    this.#admit(admitted, isPiece);
     const piece =
       isPiece && !this.signal.aborted ? pieces.offer(draft, this.#deps.uploadDueMs()) : undefined;
     if (draft.kind === "wal") this.#recordWrites(draft, piece !== undefined);
     this.#inFlight.push(
       piece === undefined
-        ? this.#send({ ...draft, operations: draft.operations.map(withChecksum) })
-        : this.#awaitPiece(piece),
+        ? this.#send(isPiece ? withChecksums(draft) : admitted)
+        : this.#awaitPiece(draft, piece),
     );
   }
 
   /**
    * Waits until no failover can lose what was appended before the call, because either the bucket
-   * or both tails have it. Rejects if an entry has failed. Only barriers may rely on this.
-   * Everything else needs `stored`.
+   * or both tails have it. Rejects if an entry has failed.
    */
   async acknowledged(): Promise<void> {
     await Promise.all(this.#inFlight);
@@ -166,7 +193,7 @@ export class AppendQueue {
 
   /**
    * Waits until the bucket has everything that was appended before the call, and rejects if it
-   * never will. Checkpoints, the file set and the release of retained WALs wait for this.
+   * never will. Each call holds memory for as long as the bucket is unavailable.
    *
    * `Soon` tells the writer to upload at once what only the tails have. `Eventually` just waits.
    */
@@ -186,12 +213,12 @@ export class AppendQueue {
    * Asserts that the draft may follow the earlier ones, and applies it to the `ShippedFileSet`. A
    * failure may leave it partly applied, so nothing can be appended afterwards.
    */
-  #admit({ kind, more, operations }: Draft, isPiece: boolean): void {
+  #admit({ kind, more, operations, sequences }: Draft, isPiece: boolean): void {
     try {
       assert(!isPiece || this.#entries === 0, "a piece overtakes an entry with data");
-      assert(!isPiece || !this.isInsideGroup, "a piece is part of a group");
       assert((this.#openKind ?? kind) === kind, "a group has entries of two kinds");
       for (const operation of operations) this.#shipped.apply(operation);
+      this.#shipped.recordSequences(sequences);
     } catch (error) {
       this.#failure ??= { error };
       throw error;
@@ -219,7 +246,9 @@ export class AppendQueue {
 
     try {
       const appended = await this.#writer.append(draft, this.#deps.signal);
-      if (this.#failure === undefined) this.#deps.onStored(draft, appended);
+      if (this.#failure !== undefined) return;
+      this.#deps.onAcknowledged(draft);
+      this.#deps.onStored(draft, appended);
     } catch (error) {
       this.#failure ??= { error };
     } finally {
@@ -232,9 +261,11 @@ export class AppendQueue {
    * Waits until a piece is durable, and then frees a place in the queue. Never rejects, but records
    * a failure, which every later call throws.
    */
-  async #awaitPiece(durable: Promise<number | undefined>): Promise<void> {
+  async #awaitPiece(draft: Draft, durable: Promise<number | undefined>): Promise<void> {
+    this.#unloggedBytes += appendedBytesOf(draft);
     try {
       const ms = await untilAborted(durable, this.signal);
+      this.#deps.onAcknowledged(draft);
       if (ms !== undefined) this.#deps.onSynced?.(ms);
     } catch (error) {
       this.#failure ??= { error };
@@ -255,11 +286,16 @@ export class AppendQueue {
   }
 }
 
-/** Returns whether the draft only changes the content of files, and takes effect by itself. */
-function isPlainWal({ kind, more, operations }: Draft): boolean {
-  const changesContent = (operation: Operation): boolean =>
-    ["append", "write", "patch"].includes(operation.type) && objectsIn(operation).length === 0;
-  return kind === "wal" && !more && operations.length > 0 && operations.every(changesContent);
+/** Returns a draft whose append operations can be applied after their buffers were released. */
+function withChecksums(draft: Draft): Draft {
+  return { ...draft, operations: draft.operations.map(withChecksum) };
+}
+
+function appendedBytesOf({ operations }: Draft): number {
+  return operations.reduce(
+    (sum, each) => sum + (each.type === "append" ? each.bytes.length : 0),
+    0,
+  );
 }
 
 function extraBytesOf(operation: Operation): number {

@@ -1,6 +1,7 @@
 import type { AwaitedFile } from "../../../../../api/src/status.ts";
 import type { Clock } from "../../../base/clock.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
+import type { BacklogWatch } from "../append/backlog-watch.ts";
 
 /** A longer wait of the writes for an upload is a problem. */
 export const WAIT_SECONDS_MAX = 2;
@@ -10,13 +11,17 @@ const LARGE_BYTES = 1 << 20;
 const NEXT_ROUND_MS_MAX = 1000;
 
 /**
- * Tracks the extra files that the current round still has to read or upload. No later write becomes
- * durable before them, so the status reports the largest one.
+ * Tracks the files that the current round still has to read or upload. No later write becomes
+ * durable before them, so the status reports the largest one. A database's own tables are reported
+ * only while the log is behind, because the user can't exclude them.
  */
 export class AwaitedFiles {
   readonly #clock: Clock;
-  /** The size of each file, by its path relative to the data directory. */
+  readonly #backlog: Pick<BacklogWatch, "isBehind">;
+  /** The size of each extra file, by its path relative to the data directory. */
   readonly #sizes = new Map<string, number>();
+  /** The same for the databases' tables. */
+  readonly #tableSizes = new Map<string, number>();
   /** When the round began to wait for its first file, monotonic. */
   #sinceMs: number | undefined;
   /** The total size of the files of the current plan, including those that are done. */
@@ -24,7 +29,8 @@ export class AwaitedFiles {
   /** When the last round with large files began to wait for them, and when it ended. */
   #previous = { sinceMs: -Infinity, endedMs: -Infinity };
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, backlog: Pick<BacklogWatch, "isBehind">) {
+    this.#backlog = backlog;
     this.#clock = clock;
   }
 
@@ -35,14 +41,22 @@ export class AwaitedFiles {
     this.#sizes.set(path, bytes);
   }
 
+  /** Like `add`, for a table of a database. */
+  addTable(path: string, bytes: number): void {
+    this.#sinceMs ??= this.#clock.monotonicMs();
+    this.#tableSizes.set(path, bytes);
+  }
+
   /** Records that the round no longer waits for this file. */
   remove(path: string): void {
     this.#sizes.delete(path);
+    this.#tableSizes.delete(path);
   }
 
   /** Forgets the files of an outdated plan. The time keeps running, because writes still wait. */
   beginPlan(): void {
     this.#sizes.clear();
+    this.#tableSizes.clear();
     this.#plannedBytes = 0;
   }
 
@@ -61,18 +75,23 @@ export class AwaitedFiles {
    */
   get largest(): AwaitedFile | undefined {
     let largest: Pick<AwaitedFile, "path" | "bytes"> | undefined;
-    for (const [path, bytes] of this.#sizes) {
+    const sizes = [...this.#sizes, ...(this.#backlog.isBehind ? this.#tableSizes : [])];
+    for (const [path, bytes] of sizes) {
       if (largest === undefined || bytes > largest.bytes) largest = { path, bytes };
     }
     if (largest === undefined || this.#sinceMs === undefined) return undefined;
 
     const seconds = (this.#clock.monotonicMs() - this.#sinceMs) / 1000;
-    return { ...largest, otherFiles: this.#sizes.size - 1, seconds };
+    return { ...largest, otherFiles: sizes.length - 1, seconds };
   }
 
-  /** Returns the error `WritesDelayed` while large files have held up writes for too long. */
+  /**
+   * Returns the error `WritesDelayed` if writes have waited too long for large files, or for any
+   * file while the log is behind.
+   */
   get problem(): Error | undefined {
-    const file = this.#plannedBytes >= LARGE_BYTES ? this.largest : undefined;
+    const { isBehind } = this.#backlog;
+    const file = isBehind || this.#plannedBytes >= LARGE_BYTES ? this.largest : undefined;
     if (file === undefined || this.#sinceMs === undefined) return undefined;
 
     // A file that is still being written takes several rounds. The writes of this round have been
@@ -82,11 +101,16 @@ export class AwaitedFiles {
     if (this.#clock.monotonicMs() - sinceMs <= 1000 * WAIT_SECONDS_MAX) return undefined;
 
     const files = file.otherFiles === 0 ? file.path : `${file.path} and other files`;
+    const what = isBehind
+      ? `New writes wait for the bucket although there is a successor, because the primary must first upload ${files}.`
+      : `New writes need more than ${WAIT_SECONDS_MAX} s to become durable, because the primary must first upload ${files}.`;
     return new MetaMasterError(
       "WritesDelayed",
-      `New writes need more than ${WAIT_SECONDS_MAX} s to become durable, because the primary must first upload ${files}. Until then barriers wait, and a failover loses the writes that had none.`,
+      `${what} Until then barriers wait, and a failover loses the writes that had none.`,
       {
-        hint: "If a failover doesn't need the file, add it to `exclude`, or create it outside the data directory.",
+        hint: this.#tableSizes.has(file.path)
+          ? "The master has made a change that needs its new tables, such as an ingestion or a new column family. Make the bucket available again."
+          : "If a failover doesn't need the file, add it to `exclude`, or create it outside the data directory.",
       },
     );
   }

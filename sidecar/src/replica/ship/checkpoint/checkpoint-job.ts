@@ -1,3 +1,4 @@
+import { posix } from "node:path";
 import { hasCode } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import { EXTRA_FILES } from "../../disk/files/extra-files.ts";
@@ -32,6 +33,7 @@ export interface CheckpointRequest {
 
 export interface CheckpointJobDeps extends AppendCheckpointDeps {
   readonly fs: FileSystem;
+  readonly dataDirectory: string;
   readonly listings: Listings;
   readonly links: Links;
   readonly kept: KeptLinks;
@@ -109,13 +111,7 @@ export class CheckpointJob {
   async upload(signal: AbortSignal): Promise<void> {
     const byUpload = new Map(tablesOf(this.plan).map((table) => [table.upload, table]));
     const { uploader } = this.#deps;
-    const awaitedPaths = new Map<Upload, string>();
-    for (const { file, upload } of this.plan.extraFiles?.tables ?? []) {
-      if (uploader.has(upload.stat)) continue;
-      const path = file.slice(EXTRA_FILES.length + 1);
-      awaitedPaths.set(upload, path);
-      uploader.awaited.add(path, upload.stat.size);
-    }
+    const awaitedPaths = this.#reportAwaited();
 
     try {
       await uploader.uploadAll([...byUpload.keys()], signal, (upload, uploaded) => {
@@ -129,6 +125,41 @@ export class CheckpointJob {
         ? new CutOutdated(String(error))
         : error;
     }
+  }
+
+  /** Whether each of the databases' small files fits into a piece. All else can be split. */
+  get fitsPieces(): boolean {
+    const { appendQueue } = this.#deps;
+    const operations = this.plan.databases.flatMap(({ small }) => small);
+    return operations.every((each) =>
+      appendQueue.fitsPiece({ kind: "checkpoint", operations: [each], sequences: [], more: true }),
+    );
+  }
+
+  /**
+   * Tells the status for which of the planned tables new writes wait, and returns their paths
+   * relative to the data directory.
+   */
+  #reportAwaited(): ReadonlyMap<Upload, string> {
+    const { uploader, dataDirectory } = this.#deps;
+    const paths = new Map<Upload, string>();
+    if (this.plan.kind === "background") return paths;
+
+    for (const { file, upload } of this.plan.extraFiles?.tables ?? []) {
+      if (uploader.has(upload.stat)) continue;
+      const path = file.slice(EXTRA_FILES.length + 1);
+      paths.set(upload, path);
+      uploader.awaited.add(path, upload.stat.size);
+    }
+    for (const { database, tables } of this.plan.databases) {
+      for (const { upload } of tables) {
+        if (uploader.has(upload.stat)) continue;
+        const path = posix.relative(dataDirectory, `${database.location.path}/${upload.file}`);
+        paths.set(upload, path);
+        uploader.awaited.addTable(path, upload.stat.size);
+      }
+    }
+    return paths;
   }
 
   /**

@@ -7,11 +7,13 @@ import {
   type FlushOutcome,
   type Waiter,
 } from "../../../base/concurrency/shared-flush.ts";
-import { errorWithContext, messageOf, MetaMasterError } from "../../../base/errors.ts";
+import { Scope } from "../../../base/concurrency/scope.ts";
+import { codeOf, errorWithContext, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
 import type { Problems } from "../../../base/problems.ts";
 import type { Position } from "../../../log/format/entry.ts";
 import type { LogWriter } from "../../../log/log-types.ts";
+import type { BacklogWatch } from "../append/backlog-watch.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";
 import type { DependentChanges } from "../source/master-files.ts";
 import { CheckpointJob, type CheckpointJobDeps } from "./checkpoint-job.ts";
@@ -22,6 +24,8 @@ import type { Snapshotter } from "./snapshotter.ts";
 
 /** The pause after a background checkpoint whose cut was out of date before it was planned. */
 const RETRY_MS = 50;
+/** The pause after the bucket has refused an upload of a background checkpoint. */
+const REFUSED_RETRY_MS = 5000;
 /**
  * After this many outdated background checkpoints in a row, WAL waits for the next checkpoint,
  * which has little left to upload.
@@ -51,6 +55,9 @@ export interface CheckpointDeps extends Omit<CheckpointJobDeps, "kept"> {
   readonly problems: Problems;
   readonly writer: LogWriter;
   readonly metrics: CheckpointMetrics;
+  readonly backlog: BacklogWatch;
+  /** Returns the most bytes of new tables for whose upload writes may be made to wait. */
+  readonly awaitedBytesMax: () => number;
   readonly required: RequiredCheckpoint;
   readonly snapshotter: Snapshotter;
   readonly untilDownloaded?: UntilDownloaded | undefined;
@@ -87,6 +94,9 @@ interface Background extends Request {
  * WAL waits for it. A background checkpoint is planned in one round, uploads while later rounds
  * ship WAL, and is appended by the first round after that. Only uploads and snapshots run outside
  * the rounds.
+ *
+ * An uploaded checkpoint travels through the tails like any write, so no later write waits until
+ * the bucket has it. Its snapshot and its callers do.
  */
 export class Checkpoints {
   readonly #config: CheckpointConfig;
@@ -178,7 +188,7 @@ export class Checkpoints {
    * again.
    *
    * Some databases may not need the checkpoint, because their WAL has all new rows. If their new
-   * tables exceed `backlogBytesMax`, it leaves those tables and the waiting requests for a later
+   * tables are too many to wait for, it leaves those tables and the waiting requests for a later
    * checkpoint, and stores no snapshot.
    */
   async makeBlocking(
@@ -189,7 +199,10 @@ export class Checkpoints {
     const { databases, required } = this.#deps;
     const deferred = databases().filter((each) => !required.concerns(each.name) && each.mayDefer);
     const backlogBytes = deferred.reduce((sum, each) => sum + each.newTableBytes, 0);
-    if (backlogBytes <= this.#config.backlogBytesMax) {
+    // The last checkpoint of an epoch needs the bucket in any case.
+    const bytesMax =
+      reason === "Stop" ? this.#config.backlogBytesMax : this.#deps.awaitedBytesMax();
+    if (backlogBytes <= bytesMax) {
       return await this.#makeBlockingOfAll(followed, reason, signal);
     }
 
@@ -273,8 +286,8 @@ export class Checkpoints {
 
   /**
    * Appends the background checkpoint if its uploads are done, and starts a new one if one is due.
-   * After `OUTDATED_MAX` outdated attempts it makes a blocking checkpoint instead. Call it after
-   * the WAL of `cut` was shipped.
+   * After `OUTDATED_MAX` outdated attempts it makes a blocking checkpoint instead, for as long as
+   * the log is not behind. Call it after the WAL of `cut` was shipped.
    */
   async continueInBackground(cut: FollowedCut, signal: AbortSignal): Promise<void> {
     await this.#completeBackground();
@@ -282,13 +295,23 @@ export class Checkpoints {
 
     const reason = this.#dueReason();
     if (reason === undefined) return;
-    if (this.#outdated < OUTDATED_MAX) return await this.#startBackground(cut, reason, signal);
+    const { backlog } = this.#deps;
+    if (this.#outdated < OUTDATED_MAX || backlog.isBehind) {
+      return await this.#startBackground(cut, reason, signal);
+    }
 
     this.#deps.logger.warn(
       { reason, tries: this.#outdated },
       "The master changes its files faster than a checkpoint is uploaded, so new WAL is not shipped until this checkpoint is complete.",
     );
-    await this.#makeBlockingOfAll(cut, reason, signal);
+    const uploads = new Scope(signal);
+    const made = this.#makeBlockingOfAll(cut, reason, uploads.signal);
+    try {
+      await backlog.waitFor(made);
+    } finally {
+      uploads.abort(new CutOutdated("writes can't wait for the bucket"));
+    }
+    await made;
   }
 
   /**
@@ -349,6 +372,8 @@ export class Checkpoints {
     if (atOnce !== undefined) return atOnce;
 
     if (!this.#hasChanged && !this.#lacksSnapshot) return undefined;
+    // Such a checkpoint would only retain obsolete tables, or queue up for its snapshot.
+    if (this.#deps.backlog.isBehind) return undefined;
     if (this.#walBytes >= walBytes) return "WalBytes";
     return nowMs - this.#lastMs >= intervalMs ? "Interval" : undefined;
   }
@@ -404,6 +429,8 @@ export class Checkpoints {
       // its tables.
       const uploads = await this.#deps.uploader.announcedUploads(signal);
       if (uploads.slot >= 0) await this.#deps.untilDownloaded?.(uploads, signal);
+      // What is too large for a piece would stop all later writes until the bucket has it.
+      if (!job.fitsPieces) await this.#deps.backlog.untilCaughtUp(signal);
       onEnd("uploaded");
     } catch (error) {
       onEnd({ error });
@@ -412,8 +439,8 @@ export class Checkpoints {
 
   /**
    * Appends and closes the background checkpoint if its uploads have ended. If it is out of date,
-   * its requests wait for the next one. Any other error rejects them, is reported as a problem, and
-   * is thrown.
+   * its requests wait for the next one. Any other error rejects them, and is reported as a problem.
+   * It is thrown unless it comes from the bucket, which the round's own writes may not need.
    */
   async #completeBackground(): Promise<void> {
     const background = this.#background;
@@ -433,7 +460,8 @@ export class Checkpoints {
       }
       rejectAll(callers, error);
       this.#deps.problems.set("Checkpoint", error, "A checkpoint has failed");
-      throw error;
+      if (!this.#deps.backlog.hasTails || !codeOf(error).startsWith("Bucket")) throw error;
+      this.#notBeforeMs = this.#deps.clock.monotonicMs() + REFUSED_RETRY_MS;
     } finally {
       await job.close();
     }

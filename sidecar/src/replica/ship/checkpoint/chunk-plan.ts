@@ -30,6 +30,8 @@ import type { Uploader } from "./uploader.ts";
 
 /** The list of writes is read again after so many compared chunks. */
 const KEEP_UP_CHUNKS = 8;
+/** One change carries patches for at most so many blocks, so that it fits into a piece. */
+const CHANGE_BLOCKS_MAX = CHUNK_BLOCKS / 4;
 
 /** The extra file to compare, and what is known about it. */
 export interface ChunkPlanInput {
@@ -48,6 +50,8 @@ export interface ChunkPlanInput {
   readonly folded: ReadonlySet<number>;
   /** How many more bytes of patches the file set may get. The plan subtracts its own. */
   readonly room: { bytes: number };
+  /** The same for the patches that take the place of objects while the bucket is unavailable. */
+  readonly reserve: { bytes: number };
   readonly uploader: Uploader;
 }
 
@@ -62,6 +66,16 @@ interface BlockRange {
   readonly end: number;
   /** Whether the range is less than the whole chunk. */
   readonly isPart: boolean;
+}
+
+/** The block digests of one chunk. */
+interface ComparedBlocks {
+  /** Those of the content to which patches are added. */
+  readonly base: BlockDigests;
+  /** Those of the chunk on the disk, without and with the bytes from `kept` on, which are new. */
+  readonly before: BlockDigests;
+  readonly now: BlockDigests;
+  readonly kept: number;
 }
 
 /**
@@ -96,8 +110,9 @@ export class ChunkPlan {
 
   /**
    * Compares the chunks that may have changed, uploads those that become objects, and returns the
-   * changes in the order of the chunks. Throws `CutOutdated` if the file has shrunk since the cut,
-   * or if the list of writes has missed a change.
+   * changes in the order of the chunks. A chunk may have several, which build on each other. Throws
+   * `CutOutdated` if the file has shrunk since the cut, or if the list of writes has missed a
+   * change.
    */
   async run(signal: AbortSignal): Promise<ChunkChange[]> {
     const { handle, known, changes, state, list, uploader } = this.#input;
@@ -240,7 +255,7 @@ export class ChunkPlan {
     part: ChunkRange | undefined,
     signal: AbortSignal,
   ): Promise<void> {
-    const { known, changes, state, folded, room, uploader } = this.#input;
+    const { known, changes, state, folded, room, reserve, uploader } = this.#input;
     const old = known.chunks.get(index) ?? HOLE;
     const cached = old === HOLE ? NO_BLOCKS : changes.blocks.get(old.digest);
     const length = chunkLength(this.#file, index);
@@ -266,25 +281,73 @@ export class ChunkPlan {
 
     const base = this.#patchBase(index, digest, isIntact ? before : cached);
     const replaces = base === undefined;
-    const patches = this.#patches(bytes.subarray(0, length), {
-      base: base ?? NO_BLOCKS,
-      before,
-      now,
-      kept,
-    });
+    const content = bytes.subarray(0, length);
+    const blocks = { base: base ?? NO_BLOCKS, before, now, kept };
+    const patches = this.#patches(content, blocks, 0, CHUNK_BLOCKS);
     const added = patchBytes({ patches });
     const isObject = this.#needsObject({ index, digest, replaces }, old, added);
 
-    if (isObject && isPart) {
+    // A chunk that is replaced may have the content of an existing object, as after a rename.
+    const isPutOff = uploader.isBucketInDoubt && !replaces && this.#mayPutOff(old, added);
+    if (isObject && !isPutOff) {
       // An object needs all bytes of the chunk, so start again and read it whole.
-      await this.#compare(index, bytes.fill(0), undefined, signal);
-    } else if (isObject) {
-      const object = await uploader.uploadChunk(bytes.subarray(0, length), signal);
-      this.#found.push({ index, digest, replaces: true, object, patches: [] });
+      if (isPart) return await this.#compare(index, bytes.fill(0), undefined, signal);
+      if (await this.#storeObject({ index, digest }, content, { old, added }, signal)) return;
+    }
+
+    if (isObject && !replaces && patches.length === 0) return;
+    if (isObject) reserve.bytes -= added;
+    room.bytes -= added;
+    if (added <= CHANGE_BLOCKS_MAX * this.#blockBytes) {
+      this.#found.push({ index, digest, replaces, patches: patches.map(copyOf) });
     } else {
-      room.bytes -= added;
-      const copies = patches.map((patch) => ({ ...patch, bytes: patch.bytes.slice() }));
-      this.#found.push({ index, digest, replaces, patches: copies });
+      this.#addInSteps({ index, replaces }, content, blocks);
+    }
+  }
+
+  /** Returns whether `added` bytes of patches may take the place of an object for now. */
+  #mayPutOff({ object }: Chunk, added: number): boolean {
+    const { reserve, uploader } = this.#input;
+    return added <= reserve.bytes && (object === undefined || !uploader.lost.has(object.key));
+  }
+
+  /**
+   * Uploads a chunk as an object, and adds that change to `#found`. Returns false if the chunk must
+   * travel as its `added` bytes of patches instead, so that writes need not wait for the bucket.
+   */
+  async #storeObject(
+    change: Pick<ChunkChange, "index" | "digest">,
+    content: Uint8Array,
+    { old, added }: { readonly old: Chunk; readonly added: number },
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const { uploader } = this.#input;
+    let object = this.#mayPutOff(old, added) ? await uploader.tryChunk(content, signal) : undefined;
+    // Other chunks may have used up the reserve in the meantime.
+    if (object === undefined && this.#mayPutOff(old, added)) return false;
+
+    object ??= await uploader.uploadChunk(content, signal);
+    this.#found.push({ ...change, replaces: true, object, patches: [] });
+    return true;
+  }
+
+  /**
+   * Adds the patches of one chunk to `#found` as several changes. Each has the digest that the
+   * chunk has after it, because a standby verifies that.
+   */
+  #addInSteps(
+    { index, replaces }: Pick<ChunkChange, "index" | "replaces">,
+    content: Uint8Array,
+    blocks: ComparedBlocks,
+  ): void {
+    let isFirst = true;
+    for (let from = 0; from < CHUNK_BLOCKS; from += CHANGE_BLOCKS_MAX) {
+      const to = from + CHANGE_BLOCKS_MAX;
+      const patches = this.#patches(content, blocks, from, to).map(copyOf);
+      if (patches.length === 0) continue;
+      const { digest } = blocks.base.withFirstOf(blocks.now, to);
+      this.#found.push({ index, digest, replaces: replaces && isFirst, patches });
+      isFirst = false;
     }
   }
 
@@ -351,19 +414,22 @@ export class ChunkPlan {
   }
 
   /**
-   * Returns one patch for each series of adjacent blocks that differ from `base`. If the first
-   * block has only grown, the patch begins at its new bytes.
+   * Returns one patch for each series of adjacent blocks that differ from `base`, among the blocks
+   * from `from` up to, but not including, `to`. If the first block has only grown, the patch begins
+   * at its new bytes.
    */
   #patches(
     bytes: Uint8Array,
-    { base, before, now, kept }: Record<"base" | "before" | "now", BlockDigests> & { kept: number },
+    { base, before, now, kept }: ComparedBlocks,
+    from: number,
+    to: number,
   ): Patch[] {
     const patches: Patch[] = [];
-    for (let block = 0; block < CHUNK_BLOCKS; block++) {
+    for (let block = from; block < to; block++) {
       if (!now.differs(base, block)) continue;
       const start = block * this.#blockBytes;
       const offset = before.differs(base, block) ? start : Math.max(start, kept);
-      while (block + 1 < CHUNK_BLOCKS && now.differs(base, block + 1)) block++;
+      while (block + 1 < to && now.differs(base, block + 1)) block++;
       patches.push({ offset, bytes: bytes.subarray(offset, (block + 1) * this.#blockBytes) });
     }
     return patches;
@@ -379,4 +445,8 @@ export class ChunkPlan {
     const got = await handle.read(bytes.subarray(from, to), index * this.#file.chunkBytes + from);
     if (got < to - from) throw new CutOutdated(`${local} shrank`);
   }
+}
+
+function copyOf({ offset, bytes }: Patch): Patch {
+  return { offset, bytes: bytes.slice() };
 }

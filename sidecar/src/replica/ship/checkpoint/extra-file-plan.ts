@@ -6,7 +6,8 @@
  * inline patches (see chunk-plan.ts).
  *
  * Inline bytes are in every snapshot and in every member's memory, so they have a budget. To stay
- * within it, a plan folds some of them, which means that it uploads them as objects.
+ * within it, a plan folds some of them, which means that it uploads them as objects. While the
+ * bucket is unavailable, nothing is folded, and patches from a reserve take the place of objects.
  */
 import { basename, dirname } from "node:path";
 import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
@@ -37,9 +38,14 @@ import type { Uploader } from "./uploader.ts";
 
 /**
  * The budget for patches in the file set, in multiples of the chunk size. Above `usual`, the chunks
- * with the most patches become objects. `max` is never exceeded.
+ * with the most patches become objects. `max` is exceeded only while the bucket is unavailable.
  */
 const PATCHED_CHUNKS = { usual: 4, max: 8 };
+/**
+ * The limits for patches while the bucket is unavailable, in the file set and in one plan. Beyond
+ * them, writes wait. The total must leave a snapshot far below `SNAPSHOT_BYTES_MAX`.
+ */
+const RESERVE_CHUNKS = { total: 64, perPlan: 16 };
 /**
  * The same kind of budget for small files. A file up to `free` doesn't count, because the reference
  * to an object is almost as long. Larger files beyond the budget become objects, because each
@@ -52,6 +58,8 @@ const SMALL_UPLOADS = 4;
 const FOLDED_MAX = 16;
 /** The most changed chunks in one patch operation. */
 const OPERATION_CHANGES_MAX = 128;
+/** The most bytes of patches in one operation, which must fit into a piece. */
+const OPERATION_PATCH_BYTES_MAX = MIB / 2;
 /** After so many plans in a row, files are shipped although they have changed since the cut. */
 const OUTDATED_MAX = 5;
 
@@ -75,6 +83,8 @@ interface MutablePlan {
   readonly folded: Map<ReplicatedPath, ReadonlySet<number>>;
   /** How many more bytes of patches and of small files the file set may get. */
   readonly room: { bytes: number; smallBytes: number };
+  /** See `ChunkPlanInput.reserve`. */
+  readonly reserve: { bytes: number };
 }
 
 /**
@@ -130,9 +140,9 @@ export async function planExtraFiles(
   });
   await planChunkedFiles(chunked, plan, deps);
 
-  // If the file set still has too many small files, the next round folds more of them.
+  // If the file set still has too many small files or patches, the next round folds more of them.
   const usualRoom = (SMALL_CHUNKS.max - SMALL_CHUNKS.usual) * deps.extraFiles.chunkBytes;
-  if (plan.room.smallBytes < usualRoom) deps.extraFiles.wantPlan();
+  if (plan.room.smallBytes < usualRoom || plan.room.bytes < 0) deps.extraFiles.wantPlan();
   return plan;
 }
 
@@ -263,7 +273,7 @@ function countedBytes(
 async function foldSmallFiles(
   listing: ExtraFileListing,
   { folded, room }: MutablePlan,
-  { fs, shipped, extraFiles }: ExtraFilePlanDeps,
+  { fs, shipped, extraFiles, uploader }: ExtraFilePlanDeps,
 ): Promise<void> {
   let usual = SMALL_CHUNKS.usual * extraFiles.chunkBytes;
   for (const extraFile of listing) {
@@ -271,7 +281,7 @@ async function foldSmallFiles(
     const bytes = countedBytes(shipped.files.get(file), extraFiles);
     if (bytes <= usual) {
       usual -= bytes;
-    } else if (folded.size < FOLDED_MAX) {
+    } else if (folded.size < FOLDED_MAX && !uploader.isBucketInDoubt) {
       // Damage of this disk must not replace the file set's bytes, so such a file stays as it is.
       const now = await fs.readFile(extraFile.local, bytes).catch(() => undefined);
       const isIntact = now !== undefined && hasSameSmallFile(shipped, file, now, extraFile.stat);
@@ -287,7 +297,7 @@ async function foldSmallFiles(
  * It chooses the chunks whose object is lost, and those with the most patches if the file set has
  * too many.
  */
-function chooseFoldedChunks(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded" | "room"> {
+function chooseFoldedChunks(deps: ExtraFilePlanDeps): Omit<MutablePlan, "operations" | "tables"> {
   const { shipped, uploader, extraFiles } = deps;
   const folded = new Map<ReplicatedPath, Set<number>>();
   const fold = (file: ReplicatedPath, index: number): unknown =>
@@ -302,16 +312,21 @@ function chooseFoldedChunks(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded"
   }
 
   let total = patched.reduce((sum, { bytes }) => sum + bytes, 0);
-  const usual = PATCHED_CHUNKS.usual * extraFiles.chunkBytes;
-  const largest = total > usual ? patched.toSorted((a, b) => b.bytes - a.bytes) : [];
+  const { chunkBytes } = extraFiles;
+  const reserveLeft = Math.max(0, RESERVE_CHUNKS.total * chunkBytes - total);
+  const reserve = { bytes: Math.min(RESERVE_CHUNKS.perPlan * chunkBytes, reserveLeft) };
+
+  const usual = PATCHED_CHUNKS.usual * chunkBytes;
+  const isDue = total > usual && !uploader.isBucketInDoubt;
+  const largest = isDue ? patched.toSorted((a, b) => b.bytes - a.bytes) : [];
   for (const { file, index, bytes } of largest.slice(0, FOLDED_MAX)) {
     if (total <= usual) break;
     fold(file, index);
     total -= bytes;
   }
 
-  const bytes = PATCHED_CHUNKS.max * extraFiles.chunkBytes - total;
-  return { folded, room: { bytes, smallBytes: SMALL_CHUNKS.max * extraFiles.chunkBytes } };
+  const bytes = PATCHED_CHUNKS.max * chunkBytes - total;
+  return { folded, reserve, room: { bytes, smallBytes: SMALL_CHUNKS.max * chunkBytes } };
 }
 
 /**
@@ -322,7 +337,7 @@ function chooseFoldedChunks(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded"
 async function planChunks(
   extraFile: ExtraFile,
   isLastTry: boolean,
-  { operations, folded, room: shared }: MutablePlan,
+  { operations, folded, reserve, room: shared }: MutablePlan,
   { fs, shipped, extraFiles, uploader, signal }: ExtraFilePlanDeps,
 ): Promise<boolean> {
   const { path, local, stat } = extraFile;
@@ -345,7 +360,7 @@ async function planChunks(
     const list = await (state === "unchanged"
       ? extraFiles.lists.get(extraFile)
       : extraFiles.getOrCreateList(extraFile));
-    const input = { local, handle, stat, known, changes, state, list, room, uploader };
+    const input = { local, handle, stat, known, changes, state, list, room, reserve, uploader };
     const plan = new ChunkPlan({ ...input, folded: folded.get(file) ?? new Set() });
     const chunks = await plan.run(signal);
     if (stat.size < known.size) extraFiles.lists.recordTruncation(extraFile);
@@ -398,15 +413,20 @@ function patchOperations(
 }
 
 /**
- * Splits the changes of a file into parts that each fit into an entry, beginning with the file's
+ * Splits the changes of a file into parts that each fit into a piece, beginning with the file's
  * end. Returns at least one part, which may be empty.
  */
 function splitChanges(changes: readonly ChunkChange[]): ChunkChange[][] {
   const parts: ChunkChange[][] = [[]];
   let bytes = 0;
   // If the file has shrunk, the first part must already truncate its last chunk.
-  for (const change of changes.toReversed()) {
-    if (bytes >= MIB || parts.at(-1)?.length === OPERATION_CHANGES_MAX) {
+  for (const change of changes.toSorted((left, right) => right.index - left.index)) {
+    const part = parts.at(-1) ?? [];
+    const isFull =
+      bytes + patchBytes(change) > OPERATION_PATCH_BYTES_MAX ||
+      part.length === OPERATION_CHANGES_MAX;
+    // An operation changes each chunk only once.
+    if ((isFull && part.length > 0) || part[0]?.index === change.index) {
       parts.push([]);
       bytes = 0;
     }

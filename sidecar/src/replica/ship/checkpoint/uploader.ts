@@ -3,7 +3,7 @@ import { findTableDamage } from "../../disk/table-damage.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { isWorthReporting, retry, type FailedAttempt } from "../../../base/concurrency/retry.ts";
 import { untilAborted } from "../../../base/concurrency/scope.ts";
-import { MetaMasterError, hasCode, isKind } from "../../../base/errors.ts";
+import { MetaMasterError, codeOf, hasCode, isKind } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
 import type { Problems } from "../../../base/problems.ts";
@@ -12,6 +12,7 @@ import { putFile } from "../../../bucket/put-file.ts";
 import type { Digest, ReplicatedPath, Operation, StoredPart } from "../../../log/format/entry.ts";
 import type { FileSet } from "../../../log/format/file-set.ts";
 import { identityOf, FileDigests } from "../../disk/file-digests.ts";
+import type { BacklogWatch } from "../append/backlog-watch.ts";
 import { AwaitedFiles } from "./awaited-files.ts";
 import type { NamedUploads, TransferDeps } from "./checkpoint-types.ts";
 import type { ShippedFileSet } from "../source/shipped-file-set.ts";
@@ -22,6 +23,11 @@ import { identityKey, digestsByIdentity, type Identities } from "../../disk/loca
 import { syncFile } from "../../disk/files/copy-file.ts";
 
 const BACKOFF = { minMs: 200, maxMs: 15_000 };
+/**
+ * How long writes wait for a chunk that could also travel as patches: at least `msMin`, and on a
+ * slow link some multiple of the time that the last chunk took.
+ */
+const PATIENCE = { msMin: 400, factor: 3 };
 
 /**
  * A file to upload. For a checkpoint, `local` is a hard link, so the file stays until it is
@@ -51,6 +57,7 @@ export interface UploaderDeps extends TransferDeps {
   readonly fileSet: FileSet;
   readonly identities: Identities;
   readonly shipped: ShippedFileSet;
+  readonly backlog: BacklogWatch;
   /** Decides when so many bytes of a table may be sent. */
   readonly priority: { waitForTurn(bytes: number, signal: AbortSignal): Promise<void> };
   /** Aborts when the epoch ends. */
@@ -101,6 +108,10 @@ export class Uploader {
    */
   readonly #plannedChunks = new Set<Digest>();
   #chunks = 0;
+  /** How long the last successful PUT request for a chunk took. */
+  #chunkMs = 0;
+  /** How many uploads of chunks are still running although `tryChunk` has given up on them. */
+  #lateChunks = 0;
   /** The keys of the uploads in progress. */
   readonly #putting = new Set<string>();
   /** The uploads in progress, by digest. These promises never reject. */
@@ -116,7 +127,7 @@ export class Uploader {
     this.parallel = parallel;
     this.entries = new UploadEntries(deps, backlogBytesMax);
     this.progress = new UploadProgress(deps.clock);
-    this.awaited = new AwaitedFiles(deps.clock);
+    this.awaited = new AwaitedFiles(deps.clock, deps.backlog);
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
     this.#atClaim = digestsByIdentity(deps);
 
@@ -256,15 +267,48 @@ export class Uploader {
    * Retries transient errors until `signal` aborts.
    */
   uploadChunk(bytes: Uint8Array, signal: AbortSignal): Promise<Uploaded> {
+    const { bucket, clock } = this.#deps;
     const content = { folder: "_extra", file: `chunk-${++this.#chunks}`, sha256: sha256Hex(bytes) };
     this.#plannedChunks.add(content.sha256);
     return this.#store(content, bytes.length, signal, async (key) => {
-      await this.#retry(content, signal, () =>
+      await this.#retry(content, signal, async () => {
+        const startedMs = clock.monotonicMs();
         // Copy the bytes, because a request that was given up may still read them.
-        this.#deps.bucket.put(key, bytesSource(bytes.slice()), { signal, isUrgent: true }),
-      );
+        await bucket.put(key, bytesSource(bytes.slice()), { signal, isUrgent: true });
+        this.#chunkMs = clock.monotonicMs() - startedMs;
+      });
       if (!this.lost.has(key)) this.#freshChunks.add(content.sha256);
     });
+  }
+
+  /** Whether there are tails, and the bucket seems to be unavailable or has a backlog to take. */
+  get isBucketInDoubt(): boolean {
+    const { backlog } = this.#deps;
+    return backlog.isBehind || (backlog.hasTails && this.#lateChunks > 0);
+  }
+
+  /**
+   * Like `uploadChunk`, for a chunk that can also travel as patches. While there are tails, it
+   * returns undefined instead of waiting for a bucket that is in doubt, refuses the chunk, or takes
+   * unusually long. A late upload continues, and the bucket is in doubt until it ends.
+   */
+  async tryChunk(bytes: Uint8Array, signal: AbortSignal): Promise<Uploaded | undefined> {
+    const { backlog } = this.#deps;
+    if (!backlog.hasTails) return await this.uploadChunk(bytes, signal);
+    if (this.isBucketInDoubt && this.#keyOf(sha256Hex(bytes)) === undefined) return undefined;
+
+    // A late upload outlives the caller's buffer and signal.
+    const upload = this.uploadChunk(bytes.slice(), this.#deps.signal).catch((error: unknown) => {
+      if (!codeOf(error).startsWith("Bucket")) throw error;
+      return undefined;
+    });
+    const patienceMs = Math.max(PATIENCE.msMin, PATIENCE.factor * this.#chunkMs);
+    const uploaded = await backlog.waitFor(untilAborted(upload, signal), patienceMs);
+    if (uploaded !== undefined) return uploaded;
+
+    this.#lateChunks++;
+    void Promise.allSettled([upload]).then(() => this.#lateChunks--);
+    return undefined;
   }
 
   /**

@@ -1,11 +1,10 @@
 import { posix } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { MetaMasterError } from "../../../base/errors.ts";
-import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
+import { databaseName, databaseOf, walNumberOf } from "../../../log/format/database-name.ts";
 import type { ReplicatedPath } from "../../../log/format/entry.ts";
 import type { Draft } from "../../../log/log-types.ts";
 import type { FileSet } from "../../../log/format/file-set.ts";
-import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { DataDirectory, type DataListing } from "../../disk/files/data-directory.ts";
 import { sameListing, type ExtraFileListing } from "../../disk/files/extra-files.ts";
 import { below, directoriesOf, type Layout } from "../../disk/files/layout.ts";
@@ -384,26 +383,16 @@ export class MasterFiles {
     return this.#databases.absent;
   }
 
-  /**
-   * Records that the bucket has this entry: advances the durable size of its WALs. Returns the
-   * number of WAL bytes that became durable.
-   */
-  recordStored(draft: Draft): number {
-    let bytes = 0;
-    for (const operation of draft.operations) {
-      if (operation.type !== "append") continue;
-      const database = this.#databases.get(databaseOf(operation.file));
-      const parsed = parseFileName(operation.file.slice(operation.file.indexOf("/") + 1));
-      const wal = parsed?.type === "wal" ? database?.wals.get(parsed.number) : undefined;
+  /** Records that the bucket or both tails have this draft: advances the durable size of its WALs. */
+  recordAcknowledged(draft: Draft): void {
+    for (const { file, number, offset, size } of walAppendsOf(draft)) {
+      const wal = this.#databases.get(databaseOf(file))?.wals.get(number);
       // A file that was replaced begins again; entries of the old one may still be on their way.
-      if (wal?.durable !== operation.offset) continue;
-      wal.durable = operation.offset + operation.bytes.length;
-      bytes += operation.bytes.length;
+      if (wal?.durable === offset) wal.durable = offset + size;
     }
-    return bytes;
   }
 
-  /** Deletes the links and copies of the finished WALs that are completely in the bucket. */
+  /** Deletes the links and copies of the finished WALs that are completely durable. */
   async releaseShipped(): Promise<void> {
     for (const { wals } of this.databases) await wals.releaseShipped();
   }
@@ -446,6 +435,24 @@ export class MasterFiles {
     this.#listing = listing;
     return listing.extraFiles;
   }
+}
+
+/** The bytes that one operation appends to the WAL with this number. */
+interface WalAppend {
+  readonly file: ReplicatedPath;
+  readonly number: number;
+  readonly offset: number;
+  readonly size: number;
+}
+
+/** Returns what the draft appends to WALs. */
+export function walAppendsOf({ operations }: Draft): WalAppend[] {
+  return operations.flatMap((operation) => {
+    if (operation.type !== "append") return [];
+    const { file, offset, bytes } = operation;
+    const number = walNumberOf(file);
+    return number === undefined ? [] : [{ file, number, offset, size: bytes.length }];
+  });
 }
 
 /**

@@ -45,8 +45,8 @@ export interface ShippedDatabaseDeps
    */
   readonly master: () => "Running" | "Stopped" | "Unknown";
   readonly requireCheckpoint: (cause: CheckpointCause) => void;
-  /** The most bytes of new tables for whose upload writes may have to wait. */
-  readonly backlogBytesMax: number;
+  /** Returns the most bytes of new tables for whose upload writes may be made to wait. */
+  readonly awaitedBytesMax: () => number;
   readonly metrics: { gapFound(database: string): void; databaseRemoved(database: string): void };
 }
 
@@ -488,11 +488,11 @@ export class ShippedDatabase implements CutDatabase {
 
   /**
    * Returns true if WAL may be shipped although the log lacks the master's new MANIFEST. After a
-   * rollover, that is only done if a checkpoint would have to wait for many new tables.
+   * rollover, that is only done if a checkpoint would have to wait for too many new tables.
    */
   #mayShipWalFirst(hasRolledOver: boolean): boolean {
     return (
-      this.continuesFileSet && (!hasRolledOver || this.newTableBytes > this.#deps.backlogBytesMax)
+      this.continuesFileSet && (!hasRolledOver || this.newTableBytes > this.#deps.awaitedBytesMax())
     );
   }
 

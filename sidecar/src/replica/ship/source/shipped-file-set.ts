@@ -7,11 +7,17 @@ import type {
   Digest,
   ReplicatedPath,
   Operation,
+  SequenceRange,
   StoredPart,
 } from "../../../log/format/entry.ts";
 import { patchedChunks } from "../../../log/format/chunks.ts";
-import { accessOf } from "../../../log/format/mutable-file-set.ts";
-import type { ChunkedFile, FileSet } from "../../../log/format/file-set.ts";
+import { accessOf, checksumAfter } from "../../../log/format/mutable-file-set.ts";
+import {
+  databaseOfCurrentFile,
+  type ChunkedFile,
+  type FileSet,
+  type ReplicatedFile,
+} from "../../../log/format/file-set.ts";
 import { sameOwner } from "../../disk/files/file-access.ts";
 
 /** The size up to which a file is taken for a marker, such as a process ID, and not a journal. */
@@ -19,10 +25,15 @@ export const MARKER_BYTES_MAX = 64;
 
 /** What the shipper remembers about a file in the log. The kind `append` is a WAL or MANIFEST. */
 export type ShippedFile = { readonly access: Access } & (
-  | { readonly kind: "append"; readonly size: number }
+  | { readonly kind: "append"; readonly size: number; readonly crc32c: number }
   | { readonly kind: "table"; readonly size: number; readonly sha256: Digest; readonly key: string }
   | Pick<ChunkedFile, "kind" | "size" | "chunkBytes" | "chunks">
-  | { readonly kind: "small"; readonly size: number; readonly sha256: Digest }
+  | {
+      readonly kind: "small";
+      readonly size: number;
+      readonly sha256: Digest;
+      readonly bytes: Uint8Array;
+    }
   | { readonly kind: "directory" }
 );
 
@@ -35,9 +46,9 @@ export function hasAccess(
 }
 
 /**
- * The file set as it will be once all entries in flight are durable. The next entry is planned
- * against it. It needs no rollback, because a failed entry ends the epoch, and this object is then
- * discarded.
+ * The file set as it will be once the log has all entries in flight and all pieces. The next entry
+ * is planned against it. It needs no rollback, because a failed entry ends the epoch, and this
+ * object is then discarded.
  */
 export class ShippedFileSet {
   readonly #files = new Map<ReplicatedPath, ShippedFile>();
@@ -45,12 +56,15 @@ export class ShippedFileSet {
   readonly #byDatabase = new Map<string, Set<ReplicatedPath>>();
   /** Keys of the objects that the file set refers to, by digest, with the number of files. */
   readonly #keys = new Map<Digest, { readonly key: string; users: number }>();
+  /** See `FileSet.sequences`. */
+  readonly #sequences: Map<string, string>;
 
   constructor(fileSet: FileSet) {
+    this.#sequences = new Map(fileSet.sequences);
     for (const [path, file] of fileSet.files) {
       const access = accessOf(file);
       if (file.kind === "append") {
-        this.#set(path, { kind: "append", size: file.size, access });
+        this.#set(path, { kind: "append", size: file.size, crc32c: file.crc32c, access });
       } else if (file.kind === "chunked") {
         this.#set(path, { ...file, access });
       } else if (file.kind === "small") {
@@ -58,6 +72,7 @@ export class ShippedFileSet {
           kind: "small",
           size: file.bytes.length,
           sha256: sha256Hex(file.bytes),
+          bytes: file.bytes,
           access,
         });
       } else if (file.kind === "table") {
@@ -110,18 +125,22 @@ export class ShippedFileSet {
   apply(operation: Operation): void {
     if ("file" in operation) assertFits(operation, this.#files.get(operation.file));
     switch (operation.type) {
-      case "append":
+      case "append": {
+        const known = this.#files.get(operation.file);
         this.#set(operation.file, {
           kind: "append",
           size: operation.offset + operation.bytes.length,
-          access: { ...this.#files.get(operation.file)?.access, ...accessOf(operation) },
+          crc32c: checksumAfter(known?.kind === "append" ? known.crc32c : 0, operation),
+          access: { ...known?.access, ...accessOf(operation) },
         });
         break;
+      }
       case "write":
         this.#set(operation.file, {
           kind: "small",
           size: operation.bytes.length,
           sha256: sha256Hex(operation.bytes),
+          bytes: new Uint8Array(operation.bytes),
           access: accessOf(operation),
         });
         break;
@@ -141,9 +160,12 @@ export class ShippedFileSet {
       case "directory":
         this.#set(operation.file, { kind: "directory", access: accessOf(operation) });
         break;
-      case "remove":
+      case "remove": {
+        const database = databaseOfCurrentFile(operation.file);
+        if (database !== undefined) this.#sequences.delete(database);
         this.#forget(operation.file);
         break;
+      }
       case "handover":
       case "failure":
       case "undo":
@@ -152,6 +174,24 @@ export class ShippedFileSet {
       case "trim":
         break;
     }
+  }
+
+  /** Records the sequence numbers of a draft whose operations were applied. */
+  recordSequences(ranges: readonly SequenceRange[]): void {
+    for (const { database, last } of ranges) this.#sequences.set(database, last);
+  }
+
+  /**
+   * Returns a copy of `stored` with these files and sequence numbers. It serves only for a
+   * comparison with the disk, because it doesn't say in which slots the files are.
+   */
+  forComparison(stored: FileSet): FileSet {
+    const files = new Map<ReplicatedPath, ReplicatedFile>();
+    for (const [path, { access, ...content }] of this.#files) {
+      const file = { ...content, permissions: access.permissions ?? 0, owner: access.owner };
+      files.set(path, file.kind === "append" ? { ...file, firstSlot: 0 } : file);
+    }
+    return { ...stored, files, sequences: new Map(this.#sequences) };
   }
 
   /** Adds or replaces a file, and updates the indexes of databases and object keys. */

@@ -71,7 +71,7 @@ export class WalFile {
   seen: number;
   /** Bytes that log entries hold, durable or not yet. */
   shipped: number;
-  /** Bytes that the bucket has. */
+  /** Bytes that the bucket or both tails have. */
   durable: number;
   /**
    * The file can't grow any more, because a later WAL held a batch when this one was measured, or
@@ -163,7 +163,7 @@ export class WalFile {
   }
 
   /**
-   * Returns true if the WAL is final and fully checked, and the bucket has all its whole records.
+   * Returns true if the WAL is final and fully checked, and all its whole records are durable.
    */
   get done(): boolean {
     return this.isChecked && this.durable >= this.cursor.wholeEnd;

@@ -297,8 +297,8 @@ export class WalSet {
   }
 
   /**
-   * Closes the final WALs that are completely in the bucket, and deletes their links and copies.
-   * Stops tracking those that the master has deleted too.
+   * Closes the final WALs that are completely durable, and deletes their links and copies. Stops
+   * tracking those that the master has deleted too.
    */
   releaseShipped(): Promise<void> {
     return this.#mutex.runExclusive(async () => {
@@ -559,12 +559,12 @@ export class WalSet {
   }
 
   /**
-   * Stops tracking the WAL, deletes its link or copy, and reports the bytes that the bucket lacks
+   * Stops tracking the WAL, deletes its link or copy, and reports the bytes that were not shipped
    * to `onObsolete`.
    */
   async #drop(file: WalFile): Promise<void> {
     this.#forget(file);
-    this.#deps.onObsolete(Math.max(0, file.seen - file.durable));
+    this.#deps.onObsolete(Math.max(0, file.seen - file.shipped));
     await this.#release(file);
   }
 

@@ -33,6 +33,8 @@ export interface BenchOptions {
   readonly exclude?: readonly string[];
   readonly model?: Omit<ModelOptions, "path">;
   readonly separateWal?: boolean;
+  /** The first epoch has a successor. */
+  readonly hasTails?: boolean;
   readonly fs?: FileSystem;
   readonly clock?: ShipDeps["clock"];
   readonly bucket?: Bucket;
@@ -74,7 +76,7 @@ export class Bench {
     this.#options = options;
     this.fs = options.fs ?? new NodeFileSystem();
     this.bucket = options.bucket ?? new MemoryBucket();
-    this.writer = new TestEpochWriter(1, { slot: 0, chain: "claim" });
+    this.writer = new TestEpochWriter(1, { slot: 0, chain: "claim" }, options.hasTails);
     this.shipper = this.#make({ ...EMPTY_FILE_SET, position: this.writer.position, epoch: 1 });
   }
 

@@ -1,5 +1,6 @@
 import { sha256Hex } from "../../../base/sha256.ts";
 import type { Bucket } from "../../../bucket/bucket.ts";
+import { CHUNK_BLOCKS, NO_BLOCKS } from "../../../log/format/chunks.ts";
 import type { Operation, ReadEntry } from "../../../log/format/entry.ts";
 import { GroupAssembler } from "../../../log/format/mutable-file-set.ts";
 import { parseCurrent, parseFileName, tableFileName } from "../../../rocksdb/file-names.ts";
@@ -59,11 +60,15 @@ async function apply(files: Files, operation: Operation, bucket: Bucket): Promis
       const { file, size, chunkBytes } = operation;
       const content = new Uint8Array(size);
       if (!operation.creates) content.set(files.get(file)?.subarray(0, size) ?? []);
-      for (const { index, replaces, object, patches } of operation.changes) {
+      for (const { index, digest, replaces, object, patches } of operation.changes) {
         const chunk = content.subarray(index * chunkBytes, (index + 1) * chunkBytes);
         if (replaces) chunk.fill(0);
         if (object) chunk.set((await bucket.get(object.key, { maxBytes: 1e9 })) ?? []);
         for (const { offset, bytes } of patches) chunk.set(bytes, offset);
+        const whole = Buffer.concat([chunk], chunkBytes);
+        if (NO_BLOCKS.with(whole, chunkBytes / CHUNK_BLOCKS).digest !== digest) {
+          throw new Error(`chunk ${index} of ${file} doesn't match its digest`);
+        }
       }
       files.set(file, content);
       return;

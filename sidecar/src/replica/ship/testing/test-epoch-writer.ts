@@ -1,6 +1,7 @@
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { Position, ReadEntry, WriterId } from "../../../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../../log/log-types.ts";
+import { TestTails } from "./test-tails.ts";
 
 /**
  * A log in memory by the rules of LogWriter, that can be away for a while, or fenced. Bytes are
@@ -8,6 +9,7 @@ import type { Appended, Draft, LogWriter } from "../../../log/log-types.ts";
  */
 export class TestEpochWriter implements LogWriter {
   bodyBytesTarget: number | undefined;
+  readonly pieces: TestTails | undefined;
   readonly epoch: number;
   readonly writer: WriterId = { member: "a", nonce: "00" };
   readonly entries: ReadEntry[] = [];
@@ -20,7 +22,9 @@ export class TestEpochWriter implements LogWriter {
   #last: Promise<unknown> = Promise.resolve();
   #position: Position;
 
-  constructor(epoch: number, claim: Position) {
+  constructor(epoch: number, claim: Position, hasTails = false) {
+    const { signal } = new AbortController();
+    this.pieces = hasTails ? new TestTails((draft) => this.append(draft, signal)) : undefined;
     this.epoch = epoch;
     this.#position = claim;
   }
