@@ -2,8 +2,9 @@ import { PieceQueue } from "../../src/member/successor/piece-queue.ts";
 import { Streaming } from "../../src/replica/ship/streaming.ts";
 import type { StreamingCell } from "../profile.ts";
 import { inStreamingCell } from "../successor/streaming-table.ts";
+import { inScript } from "./in-script.ts";
 import { patched } from "./patching.ts";
-import type { PlantedBug } from "./planted-bug.ts";
+import { checkingEveryBarrier, type PlantedBug } from "./planted-bug.ts";
 
 function withBusyMaster(tails: StreamingCell["tails"]): PlantedBug {
   return inStreamingCell({ files: "OneDatabase", tails, writeEveryMs: 4 });
@@ -49,8 +50,31 @@ function uploadPiecesLate(): PlantedBug {
   };
 }
 
+/** The last piece of a group counts as durable at once, so a barrier succeeds for the other ones. */
+function acknowledgePartOfGroup(): PlantedBug {
+  let isInsideGroup = false;
+  return {
+    ...inScript("LostPrimary", { tailBytes: 4096 }, checkingEveryBarrier),
+    install: () =>
+      patched(
+        PieceQueue.prototype,
+        "offer",
+        (offer) =>
+          function (this: PieceQueue, draft, dueMs) {
+            const durable = offer.call(this, draft, dueMs);
+            const endsGroup = isInsideGroup && !draft.more;
+            isInsideGroup = draft.more;
+            if (durable === undefined || !endsGroup) return durable;
+            durable.catch(() => undefined);
+            return Promise.resolve(0);
+          },
+      ),
+  };
+}
+
 export const streamingBugs: Readonly<Record<string, () => PlantedBug>> = {
   neverStream,
   streamPastTails,
   uploadPiecesLate,
+  acknowledgePartOfGroup,
 };

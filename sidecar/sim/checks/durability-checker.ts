@@ -1,6 +1,6 @@
 import { messageOf } from "../../src/base/errors.ts";
 import { ManualClock } from "../../src/base/testing/test-clock.ts";
-import type { EntryHeader } from "../../src/log/format/entry.ts";
+import type { Entry, EntryHeader } from "../../src/log/format/entry.ts";
 import type { Draft } from "../../src/log/log-types.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import { FileTail } from "../../src/member/tail/file-tail.ts";
@@ -28,7 +28,7 @@ export interface DurabilityCheckerDeps extends UndoCheckerDeps {
 
 /**
  * For a sample of the barriers, at the moment of their success: the log has the row, or the log and
- * the synced bytes of either named tail do.
+ * the synced bytes of either named tail do. Only complete groups count.
  */
 export async function checkDurable(
   deps: DurabilityCheckerDeps,
@@ -50,19 +50,17 @@ export async function checkDurable(
     if (!tailChecker.acceptedSlots.has(header.slot - 1)) check(last.files, "alone");
     return;
   }
+  const open = openGroup(deps);
   await Promise.all(
     tailChecker.intactOwners(header).map(async (owner) => {
       // One machine with this name has confirmed the pieces. A clone of its disk has the same ID,
       // and lacks those that came later.
       const tries = deps.disksOf(owner).map(async (disk) => {
         const rest = await syncedRest(deps, disk, owner, header);
-        check(
-          ReferenceFileSet.after(
-            last.files,
-            rest.flatMap(({ operations }) => operations),
-          ),
-          "with this tail",
-        );
+        const effective = rest.length === 0 ? [] : [...open, ...rest];
+        const operations = effective.flatMap((each) => each.operations);
+        const objectOf = (key: string): Uint8Array | undefined => logChecker.objectAt(key);
+        check(ReferenceFileSet.after(last.files, operations, objectOf), "with this tail");
       });
       await Promise.any(tries).catch(({ errors }: AggregateError) => {
         const what = `the synced tail of ${owner} is of no use: ${errors.map(messageOf).join(" ")}`;
@@ -70,6 +68,18 @@ export async function checkDurable(
       });
     }),
   );
+}
+
+/** Returns the entries of a group that has begun in the log, and that a tail may complete. */
+function openGroup({ logChecker }: DurabilityCheckerDeps): Entry[] {
+  const open: Entry[] = [];
+  for (let slot = logChecker.lastSlot; slot > logChecker.lastClaim; slot--) {
+    const entry = logChecker.slot(slot)?.entry;
+    if (entry?.header.kind !== "wal" && entry?.header.kind !== "checkpoint") continue;
+    if (!entry.header.more) break;
+    open.unshift(entry);
+  }
+  return open;
 }
 
 /** What would take effect if the owner appended its tail after a power failure right now. */

@@ -89,9 +89,13 @@ export class ReferenceFileSet {
     }
   }
 
-  /** The files after operations that are in no entry, and that need no object. */
-  static after(files: ReplicatedFiles, operations: readonly Operation[]): ReplicatedFiles {
-    const fileSet = new ReferenceFileSet(() => undefined);
+  /** The files after operations that have not taken effect in the log. */
+  static after(
+    files: ReplicatedFiles,
+    operations: readonly Operation[],
+    objectOf: (key: string) => Uint8Array | undefined,
+  ): ReplicatedFiles {
+    const fileSet = new ReferenceFileSet(objectOf);
     fileSet.#files = new Map(files);
     for (const operation of operations) fileSet.#apply(operation, Infinity);
     return fileSet.#files;

@@ -33,6 +33,8 @@ export class TailChecker {
   readonly #pieces = new Map<string, Uint8Array[]>();
   /** By connection and file: where the pieces end. */
   readonly #ends = new Map<string, number>();
+  /** By file: where the entries of the log's open group end. */
+  readonly #openEnds = new Map<string, number>();
   readonly #named = new Set<string>();
   readonly #known = new Map<string, Known>();
   /** The IDs of tails that were damaged, rolled back or wiped. */
@@ -118,6 +120,7 @@ export class TailChecker {
     const bad = (what: string): Violation =>
       new Violation("RestComesFirst", `slot ${slot} ${what}`);
     const named = before?.successor;
+    this.#recordOpenGroup(entry);
     if (kind === "claim" && named?.tails !== undefined) throw bad("is a claim after named tails");
     if (kind === "claim" || before === undefined) return;
     if (by !== undefined) this.#checkRecoveryWriter(entry.header, before);
@@ -137,16 +140,27 @@ export class TailChecker {
     }
   }
 
+  #recordOpenGroup({ header: { kind, more }, operations }: Entry): void {
+    if (!more && ["wal", "checkpoint", "claim"].includes(kind)) return this.#openEnds.clear();
+    for (const each of operations) {
+      if (each.type === "append") this.#openEnds.set(each.file, each.offset + each.bytes.length);
+    }
+  }
+
   /** Otherwise the owner of a tail could not append the piece to the log. */
   #checkContinues(connection: string, { number, bytes }: Piece): void {
     const { logChecker, report } = this.#deps;
     const last = logChecker.slot(logChecker.lastSlot);
     if (last?.entry.header.successor?.connection !== connection || logChecker.isDeleted) return;
     for (const operation of decodePiece(bytes).operations) {
+      if (operation.type === "remove") this.#ends.delete(connection + operation.file);
       if (operation.type !== "append") continue;
       const { file, offset } = operation;
       const logged = last.files.get(file);
-      const size = logged?.kind === "bytes" ? logged.size : 0;
+      const size = Math.max(
+        logged?.kind === "bytes" ? logged.size : 0,
+        this.#openEnds.get(file) ?? 0,
+      );
       if (offset > Math.max(size, this.#ends.get(connection + file) ?? 0)) {
         report(new Violation("PiecesContinueTheLog", `piece ${number} leaves a gap in ${file}`));
       }
@@ -172,10 +186,17 @@ export class TailChecker {
     const logged = tails?.logged ?? 0;
     if (logged === after && header.by === undefined) return;
     const pieces = this.#pieces.get(connection)?.slice(after, logged) ?? [];
-    const wanted = pieces.flatMap((bytes) => decodePiece(bytes).operations);
+    const decoded = pieces.map(decodePiece);
+    const wanted = decoded.flatMap((piece) => piece.operations);
     this.counts.pieces += pieces.length;
     const isComplete = pieces.length > 0 && pieces.length === logged - after;
-    if (isComplete && contentOf(wanted).equals(contentOf(operations))) return;
+    // An entry that ends inside a group must not hold back a piece that was acknowledged.
+    const keepsGroups = header.more
+      ? decoded.every(({ more }) => more)
+      : decoded.at(-1)?.more === false;
+    const isSameKind = decoded.every(({ kind }) => kind === header.kind);
+    const isSame = isSameKind && contentOf(wanted).equals(contentOf(operations));
+    if (isComplete && keepsGroups && isSame) return;
     throw new Violation(
       "PiecesAreLoggedOnce",
       `slot ${header.slot} is not made of the pieces ${after + 1} to ${logged}`,
@@ -183,11 +204,15 @@ export class TailChecker {
   }
 }
 
+/** Returns what the operations change, in a form that doesn't depend on how appends are split. */
 function contentOf(operations: readonly Operation[]): Buffer {
   return Buffer.concat(
     operations.flatMap((operation) => {
-      if (operation.type !== "patch") return "bytes" in operation ? [operation.bytes] : [];
-      return operation.changes.flatMap(({ patches }) => patches.map(({ bytes }) => bytes));
+      if (operation.type === "append") return [operation.bytes];
+      const name = Buffer.from(`${operation.type} ${"file" in operation ? operation.file : ""}`);
+      if (operation.type !== "patch") return "bytes" in operation ? [name, operation.bytes] : name;
+      const patches = operation.changes.flatMap((change) => change.patches);
+      return [name, ...patches.map(({ bytes }) => bytes)];
     }),
   );
 }

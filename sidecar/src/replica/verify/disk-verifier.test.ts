@@ -239,7 +239,12 @@ test("a table that goes first when the master removes its database is no damage"
     if (name !== undefined) unlinkSync(`${database.path}/${name}`);
     return left.length > 0;
   };
-  const shipper = { fileSet, needs, barrier: async () => {}, checkpoint: async () => {} };
+  const waits = {
+    barrier: async () => {},
+    untilStored: async () => {},
+    checkpoint: async () => {},
+  };
+  const shipper = { fileSet, needs, ...waits };
 
   await primaryDisk(primary.replica, shipper).confirm(path, deadline());
   expect([primary.damage.error, left]).toEqual([undefined, []]);
