@@ -36,8 +36,7 @@ const ROUNDS_PER_DELAY_MIN = 4;
  */
 const DELAYS_PER_START = 10;
 /**
- * How many unused starts can be saved up. Changes that need the bucket come in bursts, as when the
- * master creates, renames and removes the directories of a checkpoint.
+ * How many unused starts can be saved up. A draft that bypasses the tails is rarely the only one.
  */
 const SAVED_STARTS_MAX = 2;
 
@@ -78,7 +77,7 @@ export class Streaming {
 
   /**
    * Stops streaming if the round's writes needed the bucket, and starts it if it is possible and
-   * hasn't started too often. After a rare large write both happen at once, so there is no pause.
+   * hasn't started too often. After a rare such write both happen at once, so there is no pause.
    */
   recordRound(round: StreamingRound): void {
     const { startedMs, endedMs, hasTails, hasBypassedTails } = round;
