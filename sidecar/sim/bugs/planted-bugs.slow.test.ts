@@ -75,6 +75,7 @@ const startOf: Readonly<Record<string, number>> = {
   clearTailOnConnect: 3,
   takeOldPieces: 3,
   dropPiecesEarly: 4,
+  acknowledgePartOfGroup: 4,
   resumePastAnyEdit: 67,
   waitForDeletedTails: 24,
 };

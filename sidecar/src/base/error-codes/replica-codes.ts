@@ -278,7 +278,7 @@ export const replicaErrorCodes = {
   WritesDelayed: {
     kind: "transient",
     meaning:
-      "New writes have waited for more than 2 s for the upload of extra files, or of a compaction with a filter. The message names the largest file, or the filter.",
+      "New writes have waited for more than 2 s for the upload of extra files, of a compaction with a filter, or of any file while the bucket is unavailable. The message names the largest file, or the filter.",
     remedy:
       "If a failover doesn't need the file, add it to `exclude`, or create it outside the data directory. If the master's reads already hide all that the filter removes, add the filter to `harmlessFilters`.",
   },
