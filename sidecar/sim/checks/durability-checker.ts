@@ -51,6 +51,7 @@ export async function checkDurable(
     return;
   }
   const open = openGroup(deps);
+  const objectOf = (key: string): Uint8Array | undefined => logChecker.objectAt(key);
   await Promise.all(
     tailChecker.intactOwners(header).map(async (owner) => {
       // One machine with this name has confirmed the pieces. A clone of its disk has the same ID,
@@ -59,7 +60,6 @@ export async function checkDurable(
         const rest = await syncedRest(deps, disk, owner, header);
         const effective = rest.length === 0 ? [] : [...open, ...rest];
         const operations = effective.flatMap((each) => each.operations);
-        const objectOf = (key: string): Uint8Array | undefined => logChecker.objectAt(key);
         check(ReferenceFileSet.after(last.files, operations, objectOf), "with this tail");
       });
       await Promise.any(tries).catch(({ errors }: AggregateError) => {

@@ -72,10 +72,13 @@ async function grow(path: string, steps: number, bytes: number): Promise<void> {
   }
 }
 
+function isExtra(path: string): boolean {
+  return !/^(db|second|third|\.metamaster|$)/.test(path);
+}
+
 /** Checks that the log has all rows, and the same extra files as the disk. */
 async function expectLogEqualsDisk(): Promise<void> {
   expect(await bench.prefixes()).toBe(database.last);
-  const isExtra = (path: string): boolean => !/^(db|second|third|\.metamaster|$)/.test(path);
   const logged = [...(await bench.replay())]
     .filter(([file]) => file.startsWith("@extra/"))
     .map(([file, bytes]) => [file.slice("@extra/".length), sha256Hex(bytes)] as const)

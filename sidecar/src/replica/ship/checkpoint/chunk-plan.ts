@@ -255,7 +255,7 @@ export class ChunkPlan {
     part: ChunkRange | undefined,
     signal: AbortSignal,
   ): Promise<void> {
-    const { known, changes, state, folded, room, reserve, uploader } = this.#input;
+    const { known, changes, state, folded, reserve } = this.#input;
     const old = known.chunks.get(index) ?? HOLE;
     const cached = old === HOLE ? NO_BLOCKS : changes.blocks.get(old.digest);
     const length = chunkLength(this.#file, index);
@@ -285,24 +285,23 @@ export class ChunkPlan {
     const blocks = { base: base ?? NO_BLOCKS, before, now, kept };
     const patches = this.#patches(content, blocks, 0, CHUNK_BLOCKS);
     const added = patchBytes({ patches });
-    const isObject = this.#needsObject({ index, digest, replaces }, old, added);
+    const change = { index, digest, replaces, patches };
+    if (!this.#needsObject(change, old, added)) return this.#addPatches(change, content, blocks);
 
-    // A chunk that is replaced may have the content of an existing object, as after a rename.
-    const isPutOff = uploader.isBucketInDoubt && !replaces && this.#mayPutOff(old, added);
-    if (isObject && !isPutOff) {
+    if (!this.#isPutOffAtOnce(change, old)) {
       // An object needs all bytes of the chunk, so start again and read it whole.
       if (isPart) return await this.#compare(index, bytes.fill(0), undefined, signal);
       if (await this.#storeObject({ index, digest }, content, { old, added }, signal)) return;
     }
+    reserve.bytes -= added;
+    if (replaces || added > 0) this.#addPatches(change, content, blocks);
+  }
 
-    if (isObject && !replaces && patches.length === 0) return;
-    if (isObject) reserve.bytes -= added;
-    room.bytes -= added;
-    if (added <= CHANGE_BLOCKS_MAX * this.#blockBytes) {
-      this.#found.push({ index, digest, replaces, patches: patches.map(copyOf) });
-    } else {
-      this.#addInSteps({ index, replaces }, content, blocks);
-    }
+  /** Returns whether a change travels as patches in place of an object, without a try to upload. */
+  #isPutOffAtOnce(change: ChunkChange, old: Chunk): boolean {
+    // A chunk that is replaced may have the content of an existing object, as after a rename.
+    if (change.replaces) return false;
+    return this.#input.uploader.isBucketInDoubt && this.#mayPutOff(old, patchBytes(change));
   }
 
   /** Returns whether `added` bytes of patches may take the place of an object for now. */
@@ -332,14 +331,18 @@ export class ChunkPlan {
   }
 
   /**
-   * Adds the patches of one chunk to `#found` as several changes. Each has the digest that the
-   * chunk has after it, because a standby verifies that.
+   * Adds a change that consists of patches to `#found`. A large one is added in steps, each with
+   * the digest that the chunk has after it, because a standby verifies that.
    */
-  #addInSteps(
-    { index, replaces }: Pick<ChunkChange, "index" | "replaces">,
-    content: Uint8Array,
-    blocks: ComparedBlocks,
-  ): void {
+  #addPatches(change: ChunkChange, content: Uint8Array, blocks: ComparedBlocks): void {
+    const added = patchBytes(change);
+    this.#input.room.bytes -= added;
+    if (added <= CHANGE_BLOCKS_MAX * this.#blockBytes) {
+      this.#found.push({ ...change, patches: change.patches.map(copyOf) });
+      return;
+    }
+
+    const { index, replaces } = change;
     let isFirst = true;
     for (let from = 0; from < CHUNK_BLOCKS; from += CHANGE_BLOCKS_MAX) {
       const to = from + CHANGE_BLOCKS_MAX;
