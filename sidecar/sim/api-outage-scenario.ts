@@ -68,8 +68,14 @@ async function primaryStays(outage: Outage): Promise<void> {
   const { context, cluster, random, primary, standbys } = outage;
   const { apiFault } = context.profile;
   const affected = apiFault === "Standbys" ? standbys : cluster.machines;
+  const drops = (): number | undefined => primary.member?.status.successor?.drops;
+  const dropsBefore = drops();
   if (apiFault !== "Edit" || random.chance(0.5)) setApi(outage, affected, "away");
   await staysPrimary(outage, 1 + 3 * random.float());
+  const lastDrop = primary.member?.status.successor?.problem?.message ?? "";
+  if (drops() !== dropsBefore && primary.member?.status.successor?.member === undefined) {
+    throw new Violation("SuccessorStays", `the API server has cost the successor: ${lastDrop}`);
+  }
   if (apiFault === "Edit") await editLease(outage);
   else if (random.chance(0.3)) primary.killMaster();
   // No standby could take over, so the primary must refuse.
@@ -113,7 +119,10 @@ async function primaryIsCutOff(outage: Outage): Promise<void> {
   }
 }
 
-/** Both proofs fail in turn. The master is paused in time, although the last answer is late. */
+/**
+ * Both proofs fail in turn. Without tails, the master is paused in time, although the last answer
+ * is late.
+ */
 async function bothAreAway(outage: Outage): Promise<void> {
   const { context, cluster, primary } = outage;
   const { scheduler } = context.environment;
@@ -139,6 +148,8 @@ async function bothAreAway(outage: Outage): Promise<void> {
   await context.until("a write has no answer", leaseMs, isLanded);
   scheduler.after(0.1 * leaseMs, () => (route.state = "open"));
   scheduler.after(0.2 * leaseMs, () => (route.state = "cut"));
+  // A successor with a tail would be a third proof.
+  if (primary.member?.status.successor?.hasTails === true) return await staysPrimary(outage, 2);
   // The rest of the 0.7 leases is for the pause.
   const runs = (): boolean => primary.master?.isPaused === false;
   const isOver = (): boolean => sinceWriteMs() > 0.7 * leaseMs || !runs();

@@ -61,6 +61,7 @@ export function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("handover family").chance(0.02)) return "Handover";
   if (random.stream("stalled store family").chance(0.01)) return "StalledStore";
   if (random.stream("pause family").chance(0.02)) return "Pause";
+  if (random.stream("long outage family").chance(0.02)) return "LongOutage";
   return random.stream("clone family").chance(0.02) ? "Clone" : "Cluster";
 }
 

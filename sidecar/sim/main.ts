@@ -57,7 +57,7 @@ const usage = `Runs whole clusters in a simulation with faults, one per seed, an
   --scenario NAME run only this scenario: ${scenarios.join(", ")}
   --successor NAME the value of barrier.waitFor, or None for no successor
   --large-compactions  limit the links and rewrite many tables, in every scenario that allows it
-  --cell A,B      in Compaction, Outage, SharedOutage, SlowStore, Handover, StalledStore and Pause: only the cells with these values, such as Drain,Later
+  --cell A,B      in a scenario with a table: only the cells with these values, such as Drain,Later
   --layout NAME   where the databases are: ${layoutNames.join(", ")}
   --summary FILE  write {"passed": n, "failed": n} to FILE
   --minutes N     start no seed after N minutes (no limit)

@@ -4,6 +4,7 @@ import type { FaultWeights } from "./cluster/fault-kinds.ts";
 import type { NetworkFaults } from "./environment/network.ts";
 import type { FileSystemTiming } from "./environment/sim-file-system.ts";
 import type { PeerFaults } from "./environment/sim-peer-network.ts";
+import type { LongOutageCell } from "./outage/long-outage-table.ts";
 import type { OutageCell } from "./outage/outage-table.ts";
 import type { HandoverCell } from "./takeover/handover-table.ts";
 import type { PauseCell } from "./takeover/pause-table.ts";
@@ -135,8 +136,10 @@ export interface SuccessorPlan {
   readonly waitFor: "Bucket" | "Standby";
   /** With `Zones` two members share a zone, with `Pairs` a node. */
   readonly placement: "Nodes" | "Zones" | "Pairs" | "OneNode";
-  /** The limit for pieces that the log lacks. */
+  /** The pieces that fit into a tail's base file, and into the primary's memory. */
   readonly tailBytes: number;
+  /** Other limits for the backlog than the defaults. */
+  readonly backlog?: { readonly maxBytes?: number; readonly maxAgeMs?: number };
   readonly network: PeerFaults;
   readonly script: SuccessorScript;
   /** For a script that damages a tail. */
@@ -190,6 +193,7 @@ export const scenarios = [
   "Handover",
   "StalledStore",
   "Pause",
+  "LongOutage",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -212,6 +216,8 @@ export interface Profile {
   readonly stall?: StallCell;
   /** Only in scenario `Pause`. */
   readonly pause?: PauseCell;
+  /** Only in scenario `LongOutage`. */
+  readonly longOutage?: LongOutageCell;
   /** If set, the gate is `RoleAware`, and the master loads its state for so long at each start. */
   readonly roleAwareLoadMs?: number;
   /** The members that have the default gate in spite of `roleAwareLoadMs`. The scenario adds them. */

@@ -14,6 +14,8 @@ import { withDatabasesCell } from "./databases-scenario.ts";
 import { profileOf, randomScenario } from "./draw-profile.ts";
 import { SeededRandom } from "./environment/seeded-random.ts";
 import { drawLayout, withLayout, type DatabaseLayout } from "./master/database-layouts.ts";
+import { withLongOutage } from "./outage/long-outage-scenario.ts";
+import { longOutageCells } from "./outage/long-outage-table.ts";
 import { withOutage } from "./outage/outage-scenario.ts";
 import { outageCells } from "./outage/outage-table.ts";
 import { withSharedOutage } from "./outage/shared-outage-scenario.ts";
@@ -112,6 +114,15 @@ function withCellOfSettings(plain: Profile, choice: Choice): Profile | undefined
   if (scenario === "Handover") return withHandover(plain, pick(handoverCells), random);
   if (scenario === "StalledStore") return withStall(plain, pick(stallCells), random);
   if (scenario === "Pause") return withPause(plain, pick(pauseCells), random);
+  if (scenario === "LongOutage") {
+    const values = choice.cell ?? bug.values ?? [];
+    const cell = cellOf(
+      longOutageCells,
+      seed,
+      values.includes("Hours") ? values : [...values, "Minute"],
+    );
+    return withLongOutage(plain, cell, random);
+  }
   if (scenario === "Compaction") return withCompactionCell(plain, pick(compactionCells), random);
   if (scenario === "SlowStore") return withSlowStoreCell(plain, pick(slowStoreCells), random);
   return undefined;

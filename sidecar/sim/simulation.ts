@@ -28,6 +28,7 @@ import { Scheduler } from "./environment/scheduler.ts";
 import { runSuccessorScenario } from "./successor/successor-scenario.ts";
 import { runSlowStoreScenario } from "./slow-store/slow-store-scenario.ts";
 import { runHandoverScenario } from "./takeover/handover-scenario.ts";
+import { runLongOutageScenario } from "./outage/long-outage-scenario.ts";
 import { runPauseScenario } from "./takeover/pause-scenario.ts";
 import { runStallScenario } from "./takeover/stall-scenario.ts";
 import { profileOfSeed, type SeedOptions } from "./seed-profile.ts";
@@ -92,6 +93,7 @@ const scripts: Readonly<
   Handover: runHandoverScenario,
   StalledStore: runStallScenario,
   Pause: runPauseScenario,
+  LongOutage: runLongOutageScenario,
 };
 
 /**

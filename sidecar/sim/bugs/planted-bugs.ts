@@ -107,6 +107,7 @@ import { streamingBugs } from "./streaming-bugs.ts";
 import { successorBugs } from "./successor-bugs.ts";
 import { takeoverBugs } from "./takeover-bugs.ts";
 import { uploadBugs } from "./upload-bugs.ts";
+import { backlogBugs } from "./backlog-bugs.ts";
 import { tailBugs } from "./tail-bugs.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 
@@ -209,6 +210,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   ...successorBugs,
   ...takeoverBugs,
   ...tailBugs,
+  ...backlogBugs,
   ...streamingBugs,
   ...uploadBugs,
 };

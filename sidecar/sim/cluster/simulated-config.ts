@@ -20,6 +20,7 @@ const WITH_PRODUCTION_DEADLINES = [
   "Handover",
   "StalledStore",
   "Pause",
+  "LongOutage",
 ];
 
 interface Simulated {
@@ -93,10 +94,22 @@ function memberConfigOf(deps: Simulated): MemberConfig {
             detectionMs: successor.detectionMs,
             waitFor: successor.waitFor,
             topology: topologyOf(successor, name),
-            pieces: { ...defaults.successor.pieces, bodyBytesMax: successor.tailBytes },
+            pieces: {
+              ...defaults.successor.pieces,
+              bodyBytesMax: successor.tailBytes,
+              ...successor.backlog,
+            },
           },
   };
-  const timed = ["Compaction", "SharedOutage", "SlowStore", "Handover", "StalledStore", "Pause"];
+  const timed = [
+    "Compaction",
+    "SharedOutage",
+    "SlowStore",
+    "Handover",
+    "StalledStore",
+    "Pause",
+    "LongOutage",
+  ];
   if (timed.includes(profile.scenario)) return common;
   if (profile.outage !== undefined) {
     const hasNoCheck = profile.outage.health === "None";

@@ -19,6 +19,8 @@ const STATUS_MS = 15_000;
 const FAULT_MS = 60_000;
 /** `stop.grace` for a master that ignores SIGTERM, and the switchover itself. */
 const SWITCHOVER_MS = 40_000;
+/** The successor begins its minute within this time, and then tests the bucket once more. */
+const NOTICE_MS = 30_000;
 const TICK_MS = 250;
 
 export function withOutage(plain: Profile, outage: OutageCell, random: SeededRandom): Profile {
@@ -212,6 +214,7 @@ export async function runOutageScenario(context: ScenarioContext): Promise<void>
   environment.trace.line("world", `${JSON.stringify(cell)} begins, expecting: ${outcome}`);
   if (outcome === "Stops") await outage.until(FAULT_MS, () => false);
   else if (outcome !== "Recovers") await outage.stays(FAULT_MS);
+  if (outcome === "IsReplaced") await outage.until(NOTICE_MS, () => cluster.logChecker.epoch > 1);
   if (outcome === "NeedsSwitchover") switchOver(primary);
   if (outcome === "NeedsOperator") primary.crash();
   if (outcome !== "Stays" && outcome !== "Stops") {

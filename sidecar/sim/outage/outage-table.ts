@@ -48,6 +48,8 @@ export type Outcome =
   | "Recovers"
   /** The primary and its master stay, however long the fault lasts. */
   | "Stays"
+  /** The pair serves for a minute, and then the successor takes over. */
+  | "IsReplaced"
   /** No member can decide. A switchover must work. */
   | "NeedsSwitchover"
   /** Only a third observer can decide. */
@@ -55,8 +57,10 @@ export type Outcome =
   /** The log is the only proof of leadership, so the master stops until the bucket is back. */
   | "Stops";
 
-export function outcomeOf({ fault, place, health, platform }: OutageCell): Outcome {
+export function outcomeOf({ fault, place, health, platform, waitFor }: OutageCell): Outcome {
   if (place === "Standby") return "Stays";
+  if (fault === "NoBucket" && waitFor === "Standby")
+    return place === "All" ? "Stays" : "IsReplaced";
   if (fault === "NoBucket" && place === "All") return platform === "Machines" ? "Stops" : "Stays";
   if (place === "All") return "Stays";
   if (fault === "NoBucket") return platform === "Machines" ? "Recovers" : "NeedsOperator";

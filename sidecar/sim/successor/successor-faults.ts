@@ -149,14 +149,24 @@ export class SuccessorFaults {
       disk.unlink(path);
     } else if (fault === "Wipe") {
       machine.wipe();
-    } else if (copy !== undefined) {
-      for (const each of filesOf(machine)) disk.unlink(each);
-      // The files are back in place even on a full disk.
-      const { capacityBytes, fault: diskFault } = disk;
-      Object.assign(disk, { capacityBytes: Infinity, fault: undefined });
-      for (const [each, content] of copy.files) disk.append(disk.create(each), content);
-      Object.assign(disk, { capacityBytes, fault: diskFault });
+    } else {
+      this.rollBack(machine);
     }
+    disk.syncAll();
+  }
+
+  /** Puts the copy of `copyTail` in the place of the machine's tail. The machine is off. */
+  rollBack(machine: Machine): void {
+    const { disk, name } = machine;
+    this.#deps.tailChecker.harm(name);
+    for (const each of filesOf(machine)) disk.unlink(each);
+    // The files are back in place even on a full disk.
+    const { capacityBytes, fault } = disk;
+    Object.assign(disk, { capacityBytes: Infinity, fault: undefined });
+    for (const [each, content] of this.#copies.get(machine)?.files ?? []) {
+      disk.append(disk.create(each), content);
+    }
+    Object.assign(disk, { capacityBytes, fault });
     disk.syncAll();
   }
 

@@ -539,11 +539,13 @@ export class Term implements Primary, Holds {
 
   /**
    * Returns whether the master may have been blocked through no fault of its own: it was paused or
-   * a single barrier was slow since `sinceMs` (of `clock`), or the bucket is unavailable and
-   * durability is not `Async`. The master may answer nothing then, and a restart would not help.
+   * a single barrier was slow since `sinceMs` (of `clock`), or the bucket is unavailable while
+   * protected writes depend on it. The master may answer nothing then, and a restart would not
+   * help.
    */
   isHeld(sinceMs: number): boolean {
-    const mustWait = this.#context.config.settings.durability !== "Async";
+    const hasTails = this.writer.pieces?.hasTails === true;
+    const mustWait = this.#context.config.settings.durability !== "Async" && !hasTails;
     const isBucketUnavailable =
       mustWait && bucketFailure(this.#context.deps.problems.list()) !== undefined;
     return (

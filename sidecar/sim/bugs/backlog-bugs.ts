@@ -1,0 +1,108 @@
+import { BucketStandbyAnswers } from "../../src/log/standby-answers.ts";
+import type { Grant } from "../../src/member/election/deadlines.ts";
+import { CutOffWatch } from "../../src/member/standby/cut-off-watch.ts";
+import { TailComparison } from "../../src/member/standby/tail-comparison.ts";
+import { BacklogLimit } from "../../src/member/successor/backlog-limit.ts";
+import { ConnectedPrimary } from "../../src/member/successor/connected-primary.ts";
+import { PrimaryLink } from "../../src/member/successor/primary-link.ts";
+import { EpochWriter } from "../../src/member/term/epoch-writer.ts";
+import type { Appended } from "../../src/log/log-types.ts";
+import { overriding, patched, patchedGetter } from "./patching.ts";
+import type { PlantedBug } from "./planted-bug.ts";
+
+// Mistakes that show while the bucket is unavailable. The comments name the broken rules of the
+// model checkers in models/.
+
+function inCell(values: readonly string[], install: () => () => void): PlantedBug {
+  return { scenario: "LongOutage", values, install };
+}
+
+/** A successor whose connection has broken needs the bucket to connect again. */
+function neverResume(): PlantedBug {
+  return inCell(["ConnectionIsReset"], () =>
+    patchedGetter(ConnectedPrimary.prototype, "mayResume", () => false),
+  );
+}
+
+/** A drop doesn't wait for another entry, whose success is only pretended. */
+function dropWithoutBucket(): PlantedBug {
+  return inCell(["SuccessorFreezes"], () =>
+    patched(
+      EpochWriter.prototype,
+      "append",
+      (append) =>
+        function (this: EpochWriter, draft, signal) {
+          const isSkipped = draft.kind === "heartbeat" && this.pieces?.isBehind === true;
+          return isSkipped ? Promise.resolve({} as Appended) : append.call(this, draft, signal);
+        },
+    ),
+  );
+}
+
+/** The successor seals its tail although the bucket takes no PUT request. */
+function sealWithoutBucket(): PlantedBug {
+  return inCell(["PairIsPartitioned", "ReadOnly", "Lease"], () =>
+    patched(BucketStandbyAnswers.prototype, "tryPut", () => async () => undefined),
+  );
+}
+
+function ignoreBacklogLimit(): PlantedBug {
+  return inCell(["AgeLimit"], () => patched(BacklogLimit.prototype, "hasRoom", () => () => true));
+}
+
+/** `leads-while-dropping`: the grant stays a lease although the drop may have landed. */
+function leadByGrantDuringDrop(): PlantedBug {
+  return {
+    scenario: "LongOutage",
+    values: ["DropIsUnanswered", "Log"],
+    election: (election) =>
+      overriding(election, {
+        lead: (term, signal) => {
+          const grant = (): Grant | undefined => {
+            const given = term.grant?.();
+            return given && { ...given, isLease: true };
+          };
+          return election.lead({ ...term, grant }, signal);
+        },
+      }),
+  };
+}
+
+/** `releases-while-granting`: the successor takes a quiet log for the primary's end. */
+function releaseWhileGranting(): PlantedBug {
+  return inCell(["OnlyPrimaryIsCutOff", "Log"], () =>
+    patched(PrimaryLink.prototype, "mayBeLeading", () => () => false),
+  );
+}
+
+/** `accepts-loss-early`: a clone doesn't ask whether the primary is alive. */
+function neverProbe(): PlantedBug {
+  return inCell(["CloneOfPrimary", "Log"], () =>
+    patched(PrimaryLink.prototype, "probe", () => async () => undefined),
+  );
+}
+
+function keepCutOffPrimary(): PlantedBug {
+  return inCell(["OnlyPrimaryIsCutOff"], () =>
+    patchedGetter(CutOffWatch.prototype, "isDue", () => false),
+  );
+}
+
+/** `shorter-tail-goes` */
+function ignoreLongerTail(): PlantedBug {
+  return inCell(["PrimaryIsOlderCopy"], () =>
+    patched(TailComparison.prototype, "yields", () => () => false),
+  );
+}
+
+export const backlogBugs: Readonly<Record<string, () => PlantedBug>> = {
+  neverResume,
+  dropWithoutBucket,
+  sealWithoutBucket,
+  ignoreBacklogLimit,
+  leadByGrantDuringDrop,
+  releaseWhileGranting,
+  neverProbe,
+  keepCutOffPrimary,
+  ignoreLongerTail,
+};
