@@ -129,8 +129,9 @@ class LongOutage {
     if (fault === "MasterCrashes") primary.killMaster();
     if (fault === "MasterHangs" && primary.master) primary.master.hung = "deaf";
     if (fault === "ThirdIsLost") this.#stage.lose(this.#third);
-    if (fault === "ApiServerFails")
+    if (fault === "ApiServerFails") {
       for (const each of cluster.machines) each.apiRoute.state = "cut";
+    }
     if (fault === "BucketFlaps") this.#flap();
     if (hiccups[fault] === 0) return undefined;
 

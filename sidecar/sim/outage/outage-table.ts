@@ -59,8 +59,9 @@ export type Outcome =
 
 export function outcomeOf({ fault, place, health, platform, waitFor }: OutageCell): Outcome {
   if (place === "Standby") return "Stays";
-  if (fault === "NoBucket" && waitFor === "Standby")
+  if (fault === "NoBucket" && waitFor === "Standby") {
     return place === "All" ? "Stays" : "IsReplaced";
+  }
   if (fault === "NoBucket" && place === "All") return platform === "Machines" ? "Stops" : "Stays";
   if (place === "All") return "Stays";
   if (fault === "NoBucket") return platform === "Machines" ? "Recovers" : "NeedsOperator";

@@ -120,7 +120,7 @@ describe("a primary", () => {
     const { versions } = store;
     for (let second = 0; second < 60; second++) {
       await pass(1000);
-      fence.forgetPass();
+      await fence.check(new AbortController().signal).catch(() => undefined);
       await append();
     }
     expect(store.versions - versions).toBe(12);
@@ -128,15 +128,18 @@ describe("a primary", () => {
   });
 });
 
-test("a member that takes over doesn't rely on a test that has just passed", async () => {
+test("a member that takes over relies only on a test of the last 10 s", async () => {
+  const { signal } = new AbortController();
   await append();
   store.state = "unsafe";
-  fence.forgetPass();
-  expect(await append()).toBe("BucketUnsafe");
+  await fence.check(signal);
+  await pass(10_000);
+  await expect(fence.check(signal)).rejects.toMatchObject({ code: "BucketUnsafe" });
 });
 
 test("a process that was paused during a test doesn't rely on that test", async () => {
   await append();
+  await pass(10_000);
   store.state = "slow";
   const checked = fence.check(stop.signal).catch(codeOf);
   clock.advance(10 * MINUTE_MS);

@@ -21,6 +21,8 @@ const BODY = Buffer.from("MetaMaster tests that this object can't be created aga
  * member, and the second may find none if somebody is emptying the prefix.
  */
 const CREATES_MAX = 3;
+/** A test that was sent within this time serves a whole takeover, with its release and its claim. */
+const RECENT_MS = 10_000;
 /** How often in each interval a test is repeated that has failed, or got no answer. */
 const RETRIES_PER_INTERVAL = 12;
 
@@ -82,16 +84,13 @@ export class FenceCheck {
   }
 
   /**
-   * Makes the next guarded create wait for a new test. Call it before fencing a primary, because an
-   * earlier pass can't show that the store will refuse that primary.
+   * Tests the store unless it has passed a test within the last seconds, and throws what a guarded
+   * create would throw. Call it before fencing a primary, because an older pass can't show that the
+   * store will refuse that primary.
    */
-  forgetPass(): void {
-    if (this.#failure === undefined) this.#testedMs = -Infinity;
-  }
-
-  /** Tests the store now, and throws what a guarded create would throw because of that test. */
   async check(signal: AbortSignal): Promise<void> {
-    this.forgetPass();
+    const isOld = this.#deps.clock.monotonicMs() - this.#testedMs >= RECENT_MS;
+    if (isOld && this.#failure === undefined) this.#testedMs = -Infinity;
     await this.#requirePass(signal);
   }
 

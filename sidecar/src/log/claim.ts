@@ -45,7 +45,7 @@ export function makeClaim(
     signal.throwIfAborted();
     const settings = own && namespace ? { ...own, namespace } : own;
     const { clock, compression, deletionCheck } = deps;
-    await deletionCheck?.beforeClaim(signal);
+    if (options.isChecked !== true) await deletionCheck?.beforeClaim(signal);
 
     if (last?.end.slot !== end.slot || last.end.chain !== end.chain || last.epoch !== epoch) {
       const header = {
@@ -79,6 +79,7 @@ export function makeClaim(
     if (outcome === "taken") return { outcome: "lost" };
 
     const position = { slot, chain: entry.chain };
+    options.onStored?.(position);
     await deletionCheck?.afterClaim(position, sentMs, signal);
     const start = { cluster, writer, settings, leaseRenewedWallMs, epoch, position, sentMs };
     return { outcome: "won", writer: new BucketLogWriter(start, deps, config), chain: entry.chain };
@@ -87,20 +88,20 @@ export function makeClaim(
 
 /**
  * Creates the function that opens a writer for the epoch of a lost primary, so that this member can
- * finish and release that epoch. The writer's first entry fences the primary, as a claim does. That
- * function first checks in the bucket that the cluster was not deleted, and throws otherwise.
+ * finish and release that epoch. The writer's first entry fences the primary, as a claim does. The
+ * caller must have checked that the cluster was not deleted.
  */
 export function makeRecoveryWriter(
   self: ClaimConfig,
-  { deletionCheck, ...deps }: LogWriterDeps,
+  deps: LogWriterDeps,
   config: PutConfig = putDefaults,
 ): RecoveryWriter {
-  return async ({ writer, settings, epoch }, position, signal) => {
-    // The writer needs no deletion check of its own: the claim that follows checks again, and
-    // nothing is acknowledged before that claim.
-    await deletionCheck?.beforeClaim(signal);
+  // The writer needs no deletion check of its own: the claim that follows checks again, and nothing
+  // is acknowledged before that claim.
+  const { deletionCheck: _, ...unchecked } = deps;
+  return async ({ writer, settings, epoch }, position) => {
     const { cluster, writer: by } = self;
     const start = { cluster, writer, by, settings, epoch, position, sentMs: -Infinity };
-    return new BucketLogWriter(start, deps, config);
+    return new BucketLogWriter(start, unchecked, config);
   };
 }

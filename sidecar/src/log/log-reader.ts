@@ -39,6 +39,9 @@ const FAR_BYTES_MAX = MIB / 2;
 const SLOW_PREFETCH = { first: 16, step: 4 };
 
 /** The result of a prefetch. Undefined means that the slot was empty. */
+/** A usual takeover stores the last writes in one or two entries, and then a release. */
+const OWN_ENTRIES_MAX = 4;
+
 type Prefetched = Uint8Array | undefined | "failed";
 
 export interface LogReaderConfig {
@@ -75,6 +78,8 @@ export class BucketLogReader implements LogReader {
   readonly #prefetched = new Map<number, Promise<Prefetched>>();
   /** Slots that are too large to be prefetched until they are near. */
   readonly #large = new Set<number>();
+  /** Copies of entries that this process has just stored, by slot, until `next` has read them. */
+  readonly #own = new Map<number, Uint8Array>();
   #lastFound = -2;
   #foundInARow = 0;
   /** The last slot that was empty when it was read or prefetched. */
@@ -92,11 +97,23 @@ export class BucketLogReader implements LogReader {
   }
 
   /**
+   * Keeps a copy of an entry that this process has stored for another member's epoch, so that
+   * following the log needs no request for it. Keeps only the first few.
+   */
+  keepOwnEntry(slot: number, bytes: Uint8Array): void {
+    if (this.#own.size < OWN_ENTRIES_MAX) this.#own.set(slot, Buffer.from(bytes));
+  }
+
+  /**
    * Reads the entry after `position`, verifies that it follows that position, and may prefetch
    * later slots. Returns undefined if the slot is empty. `LogReader.next` lists the errors.
    */
   async next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
-    const entry = await this.#readAndPrefetch(position.slot + 1, signal);
+    const slot = position.slot + 1;
+    const own = this.#own.get(slot);
+    if (own === undefined) this.#own.clear();
+    else this.#own.delete(slot);
+    const entry = await (own ? this.#read(slot, own, signal) : this.#readAndPrefetch(slot, signal));
     if (entry === undefined || entry.header.previous === position.chain) return entry;
 
     // The digests don't match. That is no damage if the slots are trimmed, because a frozen member

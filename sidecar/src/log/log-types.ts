@@ -250,6 +250,10 @@ export type Claim = (
     /** Returns the current value of this field of `settings`. It is called for each entry. */
     readonly leaseRenewedWallMs?: () => number | undefined;
     readonly onError?: (error: Error) => void;
+    /** The caller has just checked that the cluster still exists. */
+    readonly isChecked?: boolean;
+    /** Called once the claim is stored, so that other checks can run beside the one that follows. */
+    readonly onStored?: (claim: Position) => void;
   },
 ) => Promise<
   | { readonly outcome: "won"; readonly writer: LogWriter; readonly chain: Digest }

@@ -156,15 +156,16 @@ export class BucketStandbyAnswers implements StandbyAnswers {
   /** Writes and deletes a test object, and so rejects if the bucket would not accept a claim. */
   async tryPut(slot: number, nonce: string, signal: AbortSignal): Promise<void> {
     const key = `${standbyFolder(slot)}${PROOF}${nonce}`;
-    // The fence's test creates an object that stays, which an emptied prefix must not get.
-    if (
-      this.#fence !== undefined &&
-      (await this.#bucket.head(CLUSTER_KEY, { signal })) !== undefined
-    ) {
-      await this.#fence.check(signal);
-    }
-    await this.#bucket.putIfAbsent(key, new Uint8Array(TRIAL_BYTES), { signal });
-    await this.#bucket.delete(key, { signal });
+    const checkFence = async (): Promise<void> => {
+      // The fence's test creates an object that stays, which an emptied prefix must not get.
+      if (this.#fence === undefined) return;
+      if (await this.#bucket.head(CLUSTER_KEY, { signal })) await this.#fence.check(signal);
+    };
+    const put = async (): Promise<void> => {
+      await this.#bucket.putIfAbsent(key, new Uint8Array(TRIAL_BYTES), { signal });
+      await this.#bucket.delete(key, { signal });
+    };
+    await Promise.all([checkFence(), put()]);
   }
 
   /**

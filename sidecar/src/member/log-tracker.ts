@@ -203,6 +203,8 @@ export class AheadTracker implements LogTracker {
         this.#stale = true;
         return entries.splice(0);
       }
+      // The caller polls again, and would otherwise read the empty slot twice before its claim.
+      if (entry.header.kind === "release") return entries.splice(0);
     }
   }
 

@@ -84,6 +84,11 @@ export interface Replication {
     signal: AbortSignal,
     willWrite?: boolean,
   ) => Promise<PositionFound>;
+  /**
+   * Checks that the cluster still exists, and that the store still fences. `claim` and
+   * `recoveryWriter` rely on a recent call.
+   */
+  readonly checkStore: (signal: AbortSignal) => Promise<void>;
   /** Reads the log's last entry, without using the disk. See `readLastEntry`. */
   readonly readLastEntry: (signal: AbortSignal) => Promise<ReadEntry | undefined>;
   /**

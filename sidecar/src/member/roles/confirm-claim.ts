@@ -3,7 +3,7 @@ import { pause } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
 import { heartbeat } from "../election/leadership.ts";
 import type { Position } from "../../log/format/entry.ts";
-import type { LogReader, LogWriter } from "../../log/log-types.ts";
+import type { LogWriter } from "../../log/log-types.ts";
 import { haltFor, haltReasonFor } from "../rules/halt-reasons.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
@@ -17,25 +17,30 @@ interface ConfirmDeps {
   readonly stop: AbortSignal;
 }
 
+/** A claim that `writer` has just written after `end`. `check` is a `checkClaim` that has begun. */
+interface Claimed {
+  readonly end: Position;
+  readonly writer: LogWriter;
+  readonly check: Promise<string | undefined> | undefined;
+}
+
 /** Heartbeats are limited, so that a member whose PUTs are always too slow lets others claim. */
 const heartbeatsMax = 3;
 
 /**
- * Checks that the claim that `writer` has just written after `end` is valid, and appends heartbeats
- * if the claim has used up too much of the lease (rule 4 in docs/protocol.md). Returns undefined if
- * the term can begin, and otherwise the next state, Syncing or Halted. Retries until `signal`
- * aborts, and then throws its reason.
+ * Checks that a claim is valid, and appends heartbeats if the claim has used up too much of the
+ * lease (rule 4 in docs/protocol.md). Returns undefined if the term can begin, and otherwise the
+ * next state, Syncing or Halted. Retries until `signal` aborts, and then throws its reason.
  *
  * A process that slept longer than the garbage collector's grace period may claim a slot that was
  * written and deleted long ago. Then the log continues after the claim, which is void.
  */
 export async function confirmClaim(
   context: ConfirmDeps,
-  end: Position,
-  writer: LogWriter,
+  { end, writer, check }: Claimed,
   signal: AbortSignal,
 ): Promise<Next | undefined> {
-  const { deps, config, replication } = context;
+  const { deps, config } = context;
   const { logger, clock, election, problems } = deps;
   const backoff = new Backoff(config.retry, deps.random);
   const { slot } = writer.position;
@@ -48,16 +53,10 @@ export async function confirmClaim(
   };
 
   election.wantToLead(clock.monotonicMs());
-  for (;;) {
+  for (let begun = check; ; begun = undefined) {
     signal.throwIfAborted();
     try {
-      // The checks run in parallel, because they must finish before a standby can claim, which
-      // takes a lease and one listing. The slots after a possible gap were already read before the
-      // claim.
-      const [reason] = await Promise.all([
-        whyVoid(replication.reader, writer.position, signal),
-        replication.findEnd(end, signal, false),
-      ]);
+      const reason = await (begun ?? checkClaim(context, end, writer.position, signal));
       if (reason !== undefined) return lost(reason);
 
       problems.clear("Follow");
@@ -81,16 +80,24 @@ export async function confirmClaim(
 }
 
 /**
- * Looks in the bucket for entries after `last`, this member's newest entry. Returns why they make
- * its claim void, or undefined if there are none.
+ * Looks in the bucket for entries after `last`, this member's newest entry, and checks that the log
+ * still has `end`, the entry before its claim. Returns why the claim is void, or undefined if it
+ * isn't. The slots after a possible gap were already read before the claim.
  */
-async function whyVoid(
-  reader: LogReader,
+export async function checkClaim(
+  { replication }: Pick<ConfirmDeps, "replication">,
+  end: Position,
   last: Position,
   signal: AbortSignal,
 ): Promise<string | undefined> {
-  if ((await reader.next(last, signal)) !== undefined) return "another claim followed at once";
-  const gap = await reader.findGap(last.slot + 1, signal);
+  // The checks run in parallel, because clients wait for them, and because they must finish before
+  // a standby can claim, which takes a lease and one listing.
+  const [next, gap] = await Promise.all([
+    replication.reader.next(last, signal),
+    replication.reader.findGap(last.slot + 1, signal),
+    replication.findEnd(end, signal, false),
+  ]);
+  if (next !== undefined) return "another claim followed at once";
   return gap === undefined ? undefined : "the log continues after the claimed slot";
 }
 

@@ -18,7 +18,7 @@ import { pause } from "../../base/concurrency/scope.ts";
 import { lossBeforeClaim, quarantineLostTail } from "../standby/accept-loss.ts";
 import { BusyLog } from "../standby/busy-log.ts";
 import { EpochWriter } from "../term/epoch-writer.ts";
-import { confirmClaim } from "./confirm-claim.ts";
+import { checkClaim, confirmClaim } from "./confirm-claim.ts";
 import { stopStandby } from "./standby.ts";
 import { Term } from "../term/term.ts";
 import type { LogTracker } from "../log-tracker.ts";
@@ -131,9 +131,9 @@ function afterFailedOpening(context: MemberContext, tracker: LogTracker, error: 
 }
 
 /**
- * Reads the log to its end, checks again that this member may claim, and writes the claim (rule 10
- * in docs/protocol.md). Retries after errors and lost races. Returns the claim, or the next state
- * if the member may no longer claim, must resync or halt, or is told to stop.
+ * Checks again that this member may claim, and writes the claim (rule 10 in docs/protocol.md).
+ * After an error or a lost race, it reads the log to its end and retries. Returns the claim, or the
+ * next state if the member may no longer claim, must resync or halt, or is told to stop.
  */
 async function claimNextSlot(
   context: MemberContext,
@@ -143,10 +143,11 @@ async function claimNextSlot(
   const { deps, config, stop } = context;
   const { tracker } = standby;
   const backoff = new Backoff(config.retry, deps.random);
-  for (;;) {
+  // The role Standby has just polled. If an entry has come since, the claim finds its slot taken.
+  for (let isFirst = true; ; isFirst = false) {
     if (stop.aborted) return { next: await stopStandby(context, standby) };
     try {
-      const found = await readToEnd(context, standby);
+      const found = isFirst ? "Nothing" : await readToEnd(context, standby);
       if (tracker.stale) return { next: afterStale(tracker.end) };
       if (found === "Busy") {
         return { next: { to: "Standby", standby, reason: "another member is alive" } };
@@ -221,12 +222,20 @@ async function tryClaim(
     // If the bucket has lost its newest entries, the gap looks like the end of the log, both to a
     // member that had read them and to one that had not. A claim in or after the gap would make a
     // second primary.
-    if ((await standby.findEnd(signal)) === "trimmed") return { next: afterTrim(tracker.end) };
+    if ((await standby.checkBeforeWrite(signal)) === "trimmed") {
+      return { next: afterTrim(tracker.end) };
+    }
 
     standby.wantToLead();
     const { namespace } = deps.election;
     const leaseRenewedWallMs = (): number | undefined => deps.election.leaseRenewedWallMs;
-    const options = { acceptedLoss, namespace, leaseRenewedWallMs, onError };
+    let check: Promise<string | undefined> | undefined;
+    const onStored = (claim: Position): void => {
+      check = checkClaim(context, tracker.end, claim, signal);
+      // `confirmClaim` handles the error, unless the claim fails first.
+      check.catch(() => undefined);
+    };
+    const options = { acceptedLoss, namespace, leaseRenewedWallMs, onError, onStored };
     const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal, options);
     deps.problems.clear("Follow");
     timer.recordClaimAttempt();
@@ -234,7 +243,7 @@ async function tryClaim(
 
     const { writer } = result;
     const claim = writer.position;
-    const next = await confirmClaim(context, tracker.end, writer, signal);
+    const next = await confirmClaim(context, { end: tracker.end, writer, check }, signal);
     if (next !== undefined) return { next };
 
     if (!stop.aborted) return { writer, claim, isAfterLoss: acceptedLoss !== undefined };

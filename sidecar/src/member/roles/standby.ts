@@ -76,6 +76,7 @@ async function follow(
       if (!standby.isInElection) await standby.join();
 
       if (duties.isTrimmed) return afterTrim(tracker.end);
+      duties.beforePoll();
       const isAtEnd = !tracker.stale && !(await standby.poll());
       if (tracker.stale) return afterStale(tracker.end);
       await standby.roleAware.keepRunning(problems);

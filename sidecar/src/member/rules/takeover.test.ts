@@ -161,6 +161,12 @@ describe("the next step", () => {
       "the pings stop after the poll",
       { silence: { ...named, hasPolledSince: false } },
       true,
+      asSuccessor,
+    ],
+    [
+      "an unread entry may name it",
+      { silence: { ...unnamed, hasPolledSince: false } },
+      true,
       atOnce,
     ],
     ["the pings stop, and the log has more", { silence: named, isAtEnd: false }, true, atOnce],
@@ -211,7 +217,7 @@ describe("the next step", () => {
     );
     const wrong = all.filter((facts) => {
       const { candidate, tails, silence, isAtEnd } = facts;
-      const isSuccessor = silence?.isNamed === true && silence.hasPolledSince && isAtEnd;
+      const isSuccessor = silence?.isNamed === true && isAtEnd;
       const alone = standbyStep(facts, undefined).action;
       const elected = standbyStep(facts, candidacy).action;
       const isFit = [undefined, electionError].some(

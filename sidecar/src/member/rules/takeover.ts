@@ -186,13 +186,13 @@ export function wantsToLead({ candidate, tails, yields }: StandbyFacts): boolean
 export function standbyStep(facts: StandbyFacts, candidacy: Candidacy | undefined): StandbyStep {
   const { silence, tails, isAtEnd } = facts;
   if (silence !== undefined && !facts.yields) {
-    // The primary may have dropped its successor in an entry that is still unread.
-    if (!silence.hasPolledSince) return { action: "Wait", pollsAtOnce: true };
+    // If the primary has dropped its successor in an unread entry, the release finds its slot taken.
     if (silence.isNamed && (tails === "None" || tails === "Own")) {
       return isAtEnd
         ? { action: "Release", as: "Successor" }
         : { action: "Wait", pollsAtOnce: true };
     }
+    if (!silence.hasPolledSince) return { action: "Wait", pollsAtOnce: true };
     // An unread entry may still name this member as the successor. The wait for it is limited,
     // because a standby may never reach the end of a busy log.
     if (isAtEnd || silence.isLong) return { action: "HangUp" };

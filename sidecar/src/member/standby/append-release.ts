@@ -48,8 +48,8 @@ export type ReleaseOutcome =
 /**
  * Seals this member's tail, and appends its unlogged writes and then a release, on behalf of the
  * primary that wrote the last entry. This fences that primary. The caller must have the right to do
- * so (rules 24 and 30 in docs/protocol.md), and must have checked that the log was not trimmed.
- * Throws the errors of the bucket.
+ * so (rules 24 and 30 in docs/protocol.md), and must have passed the `Preflight`. Throws the errors
+ * of the bucket.
  */
 export async function appendRelease(
   context: ReleaseDeps,

@@ -114,7 +114,9 @@ export class SharedOutage {
     const quietMs = deps.clock.monotonicMs() - (this.#last?.readMs ?? Infinity);
     // With a Lease, the primary outlasts such an outage.
     if (config.settings.election !== "Log" || this.#puts === "Work") return;
-    if (this.#puts === "Unknown" && (!canTakeOver || quietMs < config.leaseMs * OVERDUE_OF_LEASE)) {
+    // A successor that has all acknowledged writes gives no head start, whatever the result.
+    const matters = canTakeOver && !this.hasAcknowledgedWrites;
+    if (this.#puts === "Unknown" && (!matters || quietMs < config.leaseMs * OVERDUE_OF_LEASE)) {
       return;
     }
 

@@ -167,6 +167,19 @@ export class StandbyDuties {
     };
   }
 
+  /** Starts the checks for a release or a claim if the next poll is likely to lead to one. */
+  beforePoll(): void {
+    const { last, outage, preflight } = this.#standby;
+    if (last === undefined) return;
+    const isNamed = this.#link.current?.id === (last.successor?.connection ?? "");
+    const isEnding = last.kind === "release" || last.kind === "handover";
+    const mayRelease = isNamed && outage.arePingsMissing;
+    const mayClaim = isEnding && this.#standby.canTakeOver;
+    if (mayRelease || mayClaim || this.#hasPrimaryExited(last)) {
+      preflight.start(this.#tracker.end, mayRelease ? this.#testPutFor(last) : undefined);
+    }
+  }
+
   /**
    * Does the upkeep after each poll of the log. It quarantines tail writes that were given up,
    * keeps the connection to the primary, and checks that this volume has the expected tail. While
@@ -257,6 +270,15 @@ export class StandbyDuties {
   #hasPrimaryExited({ writer }: EntryHeader): boolean {
     if (writer.nonce === this.#context.config.nonce) return true;
     return isOwnEpoch(this.#standby.facts) && this.#tracker.mayBeClone !== true;
+  }
+
+  /**
+   * Returns the test that must pass before a release after this entry, if there is one. The seal
+   * can't be taken back, so a successor that can't write to the bucket must remain able to grant.
+   */
+  #testPutFor({ successor }: EntryHeader): (() => Promise<void>) | undefined {
+    const mayGrantAgain = successor?.tails !== undefined && this.#link.current?.mayResume === true;
+    return mayGrantAgain ? () => this.#tryPut() : undefined;
   }
 
   /** Sends a test PUT request, and rejects if the bucket would not accept a claim. */
@@ -447,13 +469,9 @@ export class StandbyDuties {
     const isOwner = this.#owns(last);
     const acceptedLoss = isOwner ? undefined : tails && { connection, logged: tails.logged };
 
-    // The seal can't be taken back, so a successor that can't write must remain able to grant.
-    const mayGrantAgain = tails !== undefined && this.#link.current?.mayResume === true;
-    const [isTrimmed] = await Promise.all([
-      this.#checkTrimmed(),
-      mayGrantAgain ? this.#tryPut() : undefined,
-    ]);
-    if (isTrimmed) return undefined;
+    const found = await this.#standby.checkBeforeWrite(stop, this.#testPutFor(last));
+    this.isTrimmed = found === "trimmed";
+    if (this.isTrimmed) return undefined;
 
     const hasPrimaryExited = this.#hasPrimaryExited(last);
     const release = { last, end, to, reservedMs, acceptedLoss, hasPrimaryExited };

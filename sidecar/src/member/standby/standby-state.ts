@@ -15,6 +15,7 @@ import type { UndoRequests } from "../undo/undo-requests.ts";
 import { BusyLog } from "./busy-log.ts";
 import { compareSettings } from "./compare-settings.ts";
 import type { LogTracker } from "../log-tracker.ts";
+import { Preflight } from "./log-preflight.ts";
 import { RoleAwareRunner } from "./role-aware.ts";
 import { SharedOutage } from "./shared-outage.ts";
 
@@ -44,6 +45,7 @@ export class Standby {
   readonly roleAware: RoleAwareRunner;
   readonly answers: HandoverAnswers;
   readonly outage: SharedOutage;
+  readonly preflight: Preflight;
   /** When the last successful poll of the log was sent, monotonic. */
   polledMs: number | undefined;
   /** A person accepts the loss of the tails, as long as the log ends at this slot. */
@@ -76,6 +78,7 @@ export class Standby {
     this.tracker = tracker;
     this.roleAware = new RoleAwareRunner(deps.config, deps.deps, tracker);
     this.answers = new HandoverAnswers(deps, () => this.facts);
+    this.preflight = new Preflight({ ...deps, clock: deps.deps.clock });
     this.outage = new SharedOutage(deps, hasRebooted);
   }
 
@@ -257,9 +260,18 @@ export class Standby {
    * applied state first, because the next comparison would otherwise take those entries for
    * damage.
    */
-  async findEnd(signal: AbortSignal): Promise<PositionFound> {
+  findEnd(signal: AbortSignal): Promise<PositionFound> {
+    return this.#savingOnMismatch(this.#deps.replication.findEnd(this.tracker.end, signal));
+  }
+
+  /** Like `findEnd`, but with all checks that a write to the next slot needs. See `Preflight`. */
+  checkBeforeWrite(signal: AbortSignal, testPut?: () => Promise<void>): Promise<PositionFound> {
+    return this.#savingOnMismatch(this.preflight.check(this.tracker.end, signal, testPut));
+  }
+
+  async #savingOnMismatch(check: Promise<PositionFound>): Promise<PositionFound> {
     try {
-      return await this.#deps.replication.findEnd(this.tracker.end, signal);
+      return await check;
     } catch (error) {
       if (hasCode(error, "HistoryMismatch")) await this.tracker.save();
       throw error;

@@ -13,7 +13,7 @@ import { assert, failedAssertionIn } from "../../base/assert.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { CANCELLED, pause, Scope, untilAborted } from "../../base/concurrency/scope.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
-import type { EntryHeader, ReadEntry } from "../../log/format/entry.ts";
+import type { ReadEntry } from "../../log/format/entry.ts";
 import { untilConformant } from "../conformance.ts";
 import type { Election } from "../election/election.ts";
 import type { MemberConfig } from "../member-config.ts";
@@ -22,6 +22,7 @@ import type { PrimaryLink } from "../successor/primary-link.ts";
 import { readLastPiece, tailOwners } from "../tail/named-tails.ts";
 import { appendRelease } from "./append-release.ts";
 import { HeadStart } from "./head-start.ts";
+import { Preflight } from "./log-preflight.ts";
 
 interface TailUploaderDeps {
   readonly config: MemberConfig;
@@ -158,6 +159,8 @@ export class TailUploader {
     // gets its head start (rule 31). That also lets a healthy owner of the other tail go first.
     const headStart = new HeadStart(config, atMs);
 
+    const preflight = new Preflight({ clock, replication, stop: signal });
+
     let last = first;
     let hasTails = true;
     let entriesOfPrimary = 0;
@@ -174,7 +177,7 @@ export class TailUploader {
           continue;
         }
 
-        if ((await replication.findEnd(last.position, signal)) === "trimmed") return false;
+        if ((await preflight.check(last.position, signal)) === "trimmed") return false;
         const release = { last: last.header, end: last.position, to: "" };
         const result = await appendRelease({ config, deps, link, replication }, release, signal);
         if (result.outcome === "TailUnusable") throw result.error;

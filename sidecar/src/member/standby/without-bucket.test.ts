@@ -15,7 +15,9 @@ let c: Machine;
 
 beforeEach(async () => {
   world = new World(15_000);
-  [a, b, c] = [world.machine("a"), world.machine("b"), world.machine("c")];
+  a = world.machine("a");
+  b = world.machine("b");
+  c = world.machine("c");
 });
 
 afterEach(() => world.close());
@@ -30,18 +32,19 @@ async function write(row: string): Promise<void> {
   await world.settle(a.member.barrier(signal), 1000);
 }
 
+const withoutSecret = (connection: PeerConnection): PeerConnection =>
+  overriding(connection, {
+    send: (bytes) => {
+      const message = decodeMessage(bytes);
+      if (message?.type !== "Hello") return connection.send(bytes);
+      connection.send(
+        encodeMessage({ ...message, hello: { ...message.hello, secret: undefined } }),
+      );
+    },
+  });
+
 /** Makes a machine introduce itself as version 0.4.0 does, which is without a secret. */
 function makeOld({ peer }: Machine): void {
-  const withoutSecret = (connection: PeerConnection): PeerConnection =>
-    overriding(connection, {
-      send: (bytes) => {
-        const message = decodeMessage(bytes);
-        if (message?.type !== "Hello") return connection.send(bytes);
-        connection.send(
-          encodeMessage({ ...message, hello: { ...message.hello, secret: undefined } }),
-        );
-      },
-    });
   const open = peer.open.bind(peer);
   peer.open = (...given) => {
     const network = open(...given);

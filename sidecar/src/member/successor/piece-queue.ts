@@ -346,7 +346,9 @@ export class PieceQueue implements PieceWriter {
     return { successor, backlog, open: undefined, syncMs, unconfirmed: new Map() };
   }
 
-  /** Sends a piece to both tails, makes it due if they are late, and returns the result of `offer`. */
+  /**
+   * Sends a piece to both tails, makes it due if they are late, and returns the result of `offer`.
+   */
   #send(piece: Piece, naming: Naming, tails: BothTails): Promise<number | undefined> {
     const { clock } = this.#deps;
     const { backlog, syncMs, unconfirmed } = naming;
@@ -373,7 +375,9 @@ export class PieceQueue implements PieceWriter {
     this.#advance();
   }
 
-  /** Hands to the log writer, in order, the pieces that are due and the entries that wait for them. */
+  /**
+   * Hands to the log writer, in order, the pieces that are due and the entries that wait for them.
+   */
   #advance(): void {
     while (!this.#isReading && this.#failure === undefined) {
       const [entry] = this.#waiting;
@@ -484,7 +488,9 @@ export class PieceQueue implements PieceWriter {
   }
 }
 
-/** Returns the draft with the successor, if there is one. `logged` is the last piece before its end. */
+/**
+ * Returns the draft with the successor, if there is one. `logged` is the last piece before its end.
+ */
 function withSuccessor(draft: Draft, naming: Naming | undefined, logged: number): Draft {
   if (naming === undefined) return draft;
   const { successor, backlog } = naming;

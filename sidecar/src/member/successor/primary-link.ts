@@ -50,7 +50,9 @@ export interface PrimaryLinkDeps extends Pick<
   readonly naming: NamingStore;
 }
 
-/** Keeps this member connected to the primary, and decides whether it may end that primary's epoch. */
+/**
+ * Keeps this member connected to the primary, and decides whether it may end that primary's epoch.
+ */
 export class PrimaryLink {
   readonly #config: PrimaryLinkConfig;
   readonly #deps: PrimaryLinkDeps;
@@ -236,7 +238,9 @@ export class PrimaryLink {
     });
   }
 
-  /** Removes the stored naming in the background. A failure is harmless, because `seal` repeats it. */
+  /**
+   * Removes the stored naming in the background. A failure is harmless, because `seal` repeats it.
+   */
   #removeStored(): void {
     if (this.#stored === undefined) return;
     this.#stored = undefined;

@@ -192,6 +192,7 @@ export class Machine {
       reconcile: (signal) => modelReconcile(this.disk, reader, signal),
       findEnd: (end, signal) => findPosition(reader, end, signal),
       readLastEntry: (signal) => readLastEntry(reader, { list: async () => [] }, signal),
+      checkStore: async () => undefined,
       checkNotDeleted: async () => undefined,
       makeFollower: () => (this.follower = new ModelFollower(this.disk, reader)),
       prepareAhead: async (fileSet, position, epoch) => {

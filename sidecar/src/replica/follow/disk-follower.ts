@@ -274,8 +274,9 @@ export class DiskFollower implements Follower, VerifiedDisk {
 
   /**
    * Reads and applies entries until the log ends or a limit of one poll is reached, and adds them
-   * to `#unreported`. It also stops after the first entry that follows the last known end of the
-   * log. If the disk is known to be damaged, it only saves the local state and throws.
+   * to `#unreported`. It also stops after a release, and after the first entry that follows the
+   * last known end of the log. If the disk is known to be damaged, it only saves the local state
+   * and throws.
    */
   async #advance(signal: AbortSignal): Promise<void> {
     this.#throwIfBroken();
@@ -298,7 +299,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
       await this.#whileApplying(() => this.#applyEntry(entry, signal));
       // The first new entry is often the only one, so stop after it. The caller polls until it gets
       // no entry, and the empty slot that follows would otherwise be read twice.
-      if (entry.position.slot - 1 === this.#endSlot) return;
+      if (entry.position.slot - 1 === this.#endSlot || entry.header.kind === "release") return;
     }
   }
 

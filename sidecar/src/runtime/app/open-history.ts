@@ -27,6 +27,8 @@ export interface History {
   readonly store: Store;
   readonly cluster: ClusterIdentity;
   readonly reader: LogReader;
+  /** See `BucketLogReader.keepOwnEntry`. */
+  readonly keepOwnEntry: (slot: number, bytes: Uint8Array) => void;
   readonly snapshots: Snapshots;
   /** Tracks the objects under the prefix that don't belong to the cluster. */
   readonly strays: Strays;
@@ -97,6 +99,7 @@ export function historyOf(
     store,
     cluster,
     reader: new SegmentReader({ reader, bucket, clock, compression, logger }, segmentSlots),
+    keepOwnEntry: (slot, bytes) => reader.keepOwnEntry(slot, bytes),
     snapshots: new Snapshots({ cluster: cluster.uid, bucket, clock, compression, strays }),
     strays,
   };

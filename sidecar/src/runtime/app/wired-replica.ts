@@ -270,8 +270,9 @@ export class WiredReplica {
   /**
    * Builds the two functions through which this member begins to write to the log: `claim` for a
    * new epoch, and `recoveryWriter` for the entries that it adds to the previous primary's epoch.
+   * `checkStore` comes before both.
    */
-  #makeWriters(): Pick<Replication, "claim" | "recoveryWriter"> {
+  #makeWriters(): Pick<Replication, "checkStore" | "claim" | "recoveryWriter"> {
     const { config, system, logger, peers } = this.#wiring;
     const { member, nonce, settings, successor } = config.member;
     const { cluster, store } = this.bucket.history;
@@ -291,16 +292,25 @@ export class WiredReplica {
       settings: { ...settings, ...(peer && { peer }) },
     };
     const claim = makeClaim(self, deps, config.put);
-    const recoveryWriter = makeRecoveryWriter(self, deps, config.put);
     return {
-      claim: (...given) => {
-        this.fence.forgetPass();
-        return claim(...given);
+      checkStore: async (signal) => {
+        // The fence's test creates an object that stays, which an emptied prefix must not get.
+        await deps.deletionCheck?.beforeClaim(signal);
+        await this.fence.check(signal);
       },
-      recoveryWriter: (...given) => {
-        this.fence.forgetPass();
-        return recoveryWriter(...given);
-      },
+      claim: (end, epoch, signal, options) =>
+        claim(end, epoch, signal, { ...options, isChecked: true }),
+      recoveryWriter: makeRecoveryWriter(
+        self,
+        {
+          ...deps,
+          onDurable: (appended, bytes) => {
+            deps.onDurable?.(appended, bytes);
+            this.bucket.history.keepOwnEntry(appended.position.slot, bytes);
+          },
+        },
+        config.put,
+      ),
     };
   }
 

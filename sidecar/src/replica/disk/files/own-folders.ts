@@ -122,6 +122,7 @@ const MEMBER_NAMES: ReadonlySet<string> = new Set([
   "links",
   "locks",
   "member.json",
+  "naming.json",
   "own-files",
   "staging",
   "sync.sock",

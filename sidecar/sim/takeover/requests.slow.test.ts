@@ -1,0 +1,62 @@
+import { expect, test } from "@jest/globals";
+import { noFaults } from "../environment/network.ts";
+import type { Profile } from "../profile.ts";
+import { simulate } from "../simulation.ts";
+import { Stage } from "./stage.ts";
+
+/** Each request takes this long, and everything else next to nothing. So time counts requests. */
+const REQUEST_MS = 400;
+const DETECTION_MS = 5000;
+
+const instant = (profile: Profile): Profile => ({
+  ...profile,
+  network: { ...noFaults, delayMsMax: 0, listDelayMsMax: 0, deadlineMs: 30_000 },
+  files: { ...profile.files, slowShare: 0 },
+  ship: { ...profile.ship, checkpointIntervalMs: 1e9 },
+  master: {
+    ...profile.master,
+    process: { ...profile.master.process, jobEveryMs: 1e9, stopMsMax: 1, flushesOnStop: false },
+  },
+});
+
+type Event = "Takeover" | "Switchover" | "Restart";
+
+/** Returns how many requests were made in a row, from the event until the next master started. */
+async function requestsInARow(event: Event, election: Profile["election"]): Promise<number> {
+  let count = NaN;
+  const cell = ["Protected", "Standby", election];
+  const options = { seed: 1, scenario: "StalledStore", cell, bug: { adjust: instant } } as const;
+  const { violation, recent } = await simulate(options, async (context) => {
+    const { scheduler } = context.environment;
+    const stage = await Stage.set(context);
+    const { primary, cluster } = stage;
+    for (const { route } of cluster.machines) route.slowStore = () => REQUEST_MS;
+    await stage.pass(10_000);
+
+    const { master } = primary;
+    if (event === "Takeover") stage.lose(primary);
+    if (event === "Switchover") primary.member?.switchover({}, AbortSignal.any([])).catch(() => {});
+    if (event === "Restart") {
+      for (const standby of stage.standbys) stage.lose(standby);
+      primary.crash();
+      primary.start();
+    }
+    await context.until("the master has exited", 60_000, () => primary.master !== master);
+    const sinceMs = scheduler.nowMs + (event === "Takeover" ? DETECTION_MS : 0);
+    const hasStarted = (): boolean => cluster.machines.some((each) => each.master !== undefined);
+    await context.until("a master starts", 60_000, hasStarted);
+    count = Math.round((scheduler.nowMs - sinceMs) / REQUEST_MS);
+    await stage.finish();
+  });
+  if (violation !== undefined) throw new Error(recent.join("\n"), { cause: violation });
+  return count;
+}
+
+test.each([
+  ["Takeover", "Log", 7],
+  ["Takeover", "Lease", 7],
+] as const)("a %s (%s) makes at most %i requests in a row", async (event, election, most) => {
+  const count = await requestsInARow(event, election);
+  expect(count).toBeGreaterThan(1);
+  expect(count).toBeLessThanOrEqual(most);
+});
