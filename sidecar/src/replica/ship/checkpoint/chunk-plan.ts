@@ -255,7 +255,7 @@ export class ChunkPlan {
     part: ChunkRange | undefined,
     signal: AbortSignal,
   ): Promise<void> {
-    const { known, changes, state, folded, reserve } = this.#input;
+    const { known, changes, state, folded } = this.#input;
     const old = known.chunks.get(index) ?? HOLE;
     const cached = old === HOLE ? NO_BLOCKS : changes.blocks.get(old.digest);
     const length = chunkLength(this.#file, index);
@@ -293,8 +293,13 @@ export class ChunkPlan {
       if (isPart) return await this.#compare(index, bytes.fill(0), undefined, signal);
       if (await this.#storeObject({ index, digest }, content, { old, added }, signal)) return;
     }
-    reserve.bytes -= added;
-    if (replaces || added > 0) this.#addPatches(change, content, blocks);
+    this.#addInPlaceOfObject(change, content, blocks);
+  }
+
+  /** Adds patches from the reserve to `#found`. An unchanged chunk that was to be folded has none. */
+  #addInPlaceOfObject(change: ChunkChange, content: Uint8Array, blocks: ComparedBlocks): void {
+    this.#input.reserve.bytes -= patchBytes(change);
+    if (change.replaces || change.patches.length > 0) this.#addPatches(change, content, blocks);
   }
 
   /** Returns whether a change travels as patches in place of an object, without a try to upload. */
