@@ -165,8 +165,12 @@ describe("a store that becomes unsafe", () => {
       await alpha.untilProblem("Shipping", "BucketUnsafe", /versioning/);
       expect(await tryPut(url, "during", "1")).not.toBe(200);
       const entries = store.keys("p/log/");
-      await alpha.untilProblem("Master", "MasterPaused", /paused since/);
-      await beta.untilProblem("Follow", "BucketUnsafe", /versioning/);
+      await alpha.untilProblem("Log", "BucketUnsafe", /versioning/);
+      // With tails, the primary leads by its successor's answers.
+      if (waitFor === "Bucket") {
+        await alpha.untilProblem("Master", "MasterPaused", /paused since/);
+        await beta.untilProblem("Follow", "BucketUnsafe", /versioning/);
+      }
       expect(store.keys("p/log/")).toEqual(entries);
 
       store.flaw = "none";
@@ -200,7 +204,9 @@ describe("a store that becomes unsafe", () => {
       await alpha.untilStatusShows(/no longer safe to use/);
 
       store.flaw = "none";
-      expect(await listKeys(await (await cluster.leadingPrimary()).masterUrl())).toContain("before");
+      expect(await listKeys(await (await cluster.leadingPrimary()).masterUrl())).toContain(
+        "before",
+      );
       expect(store.overwritten).toEqual(FENCE_KEYS);
       expect(await beta.cli("verify")).toMatchObject({
         code: 0,

@@ -10,6 +10,7 @@ import { listKeys, put, tryPut } from "./key-value.ts";
 import { type MemberOptions } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { ALL_TESTS, variants } from "../tools/all-tests.ts";
+import { until } from "../tools/wait.ts";
 
 jest.setTimeout(300_000);
 
@@ -116,13 +117,13 @@ function testOutage(open: () => Promise<TestBucket>): void {
     const during = tryPut(url, "during", "1", PUT_MS_MAX);
     await alpha.untilProblem("Master", "MasterPaused", /could not renew its lease in time/);
     await alpha.untilStatusShows(/The master has been paused since/);
-    expect(await Promise.race([during, "waits"])).not.toBe(200);
+    // The proxy resets its clients after a lease.
+    expect(await during).toBe(0);
     await beta.untilStatusShows(/^error +\S/m);
     expect((await beta.status())?.["role"]).toBe("Standby");
     await bucket.bringBack();
     await alpha.untilLogs("The master continues");
-    await during;
-    await put(url, "after", "1");
+    await until("the proxy listens again", async () => (await tryPut(url, "after", "1")) === 200);
     await alpha.stop();
     expect(await keysOfNextPrimary()).toEqual(expect.arrayContaining(["before", "after"]));
   });

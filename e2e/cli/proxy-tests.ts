@@ -287,6 +287,20 @@ export function proxyTests(program: () => string): void {
     expect(problems.list()).toEqual([]);
   });
 
+  test("a long pause resets the clients, and closes the port until the master continues", async () => {
+    const first = await client();
+    proxy.turnClientsAway(true);
+    await until(() => first.closed());
+    await untilProgramEnded();
+    const refused = connect({ port, host: "127.0.0.1" });
+    await expect(once(refused, "connect")).rejects.toMatchObject({ code: "ECONNREFUSED" });
+
+    proxy.turnClientsAway(false);
+    (await client()).socket.write("one");
+    await until(() => sent === 3);
+    expect(problems.list()).toEqual([]);
+  });
+
   test("a request during a planned stop gets a reset instead of an empty reply", async () => {
     const { socket } = await client();
     const end = once(socket, "end").then(

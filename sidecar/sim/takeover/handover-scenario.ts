@@ -52,7 +52,8 @@ export async function runHandoverScenario(context: ScenarioContext): Promise<voi
     failures[cell.failure](stage);
     for (const standby of stage.standbys) troubles[cell.standbys]?.(stage, standby);
   };
-  await stage.measure(downtimeMsMax(cell), fail, watcherOf(stage, cell));
+  const overMs = cell.failure === "Outage" ? OUTAGE_MS : Infinity;
+  await stage.measure(downtimeMsMax(cell), fail, watcherOf(stage, cell), overMs);
 
   const after = primary.roleAwareMaster;
   const hasStartedCold = (after?.coldStarts ?? 0) > (after === before ? startsBefore : 0);

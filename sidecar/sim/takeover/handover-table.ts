@@ -86,6 +86,9 @@ const LEASE_MS = 15_000;
 
 /** Returns the longest write downtime that a cell may have. */
 export function downtimeMsMax({ failure, standbys, successor }: HandoverCell): number {
+  // The paused master continues, so it doesn't matter what the standbys do.
+  if (failure === "Outage") return OUTAGE_MS + RETRY_MS + HANDOVER_MS;
+
   const hasPeers = successor !== "None";
   const detectionMs = hasPeers ? 5000 : LEASE_MS + 1000;
   // This is the earliest time at which any member could claim, or know that it should.
@@ -93,7 +96,6 @@ export function downtimeMsMax({ failure, standbys, successor }: HandoverCell): n
     SidecarCrash: 1000,
     MasterCrash: 0,
     Restart: 2000,
-    Outage: OUTAGE_MS + RETRY_MS,
     // The other standby counts the reservation from the poll that shows it the release.
     ReloadAtRelease: detectionMs + IDLE_POLL_MS + HOT_STANDBY_MS,
     ReloadAtPromotion: detectionMs + CATCH_UP_MS,

@@ -97,9 +97,15 @@ export class Stage {
 
   /**
    * Causes a failure, and waits until a new master has acknowledged a row. Throws if that takes
-   * longer than `limitMs`. `watch` runs after each event in the meantime.
+   * longer than `limitMs`. `watch` runs after each event in the meantime. With `overMs`, any master
+   * counts once that time has passed.
    */
-  async measure(limitMs: number, fail: () => void, watch?: () => void): Promise<void> {
+  async measure(
+    limitMs: number,
+    fail: () => void,
+    watch?: () => void,
+    overMs = Infinity,
+  ): Promise<void> {
     const { scheduler, trace } = this.#context.environment;
     const { cluster } = this;
     const { rowChecker } = cluster;
@@ -110,7 +116,7 @@ export class Stage {
 
     await this.#context.until("a master opens", this.#context.recoveryMs, () => {
       watch?.();
-      return rowChecker.opens > opens;
+      return rowChecker.opens > opens || scheduler.nowMs - startMs >= overMs;
     });
     const before = rowChecker.acknowledgements;
     const isBack = (): boolean => rowChecker.acknowledgements > before;

@@ -201,6 +201,15 @@ describe("other calls", () => {
     },
   );
 
+  test("a primary whose master is paused is not ready, and keeps its role", async () => {
+    server.member.board.enter("Primary", "test", { writable: true });
+    server.member.isPaused = true;
+    expect((await server.call("/readyz")).status).toBe(503);
+    expect((await server.call("/primary")).status).toBe(503);
+    expect((await server.call("/livez")).status).toBe(200);
+    expect((await server.call("/v1/role")).body).toMatchObject({ role: "Primary", writable: true });
+  });
+
   test("probes and scrapers can add query parameters", async () => {
     for (const path of ["/healthz?verbose", "/readyz?x=1", "/metrics?name=a", "/v1/status?x=1"]) {
       expect([path, (await fetch(new URL(path, server.url))).status]).not.toEqual([path, 400]);
