@@ -144,7 +144,9 @@ async function tailOfEarlierNaming(stage: Stage, { primary, successor }: Pair): 
   const connection = (): string | undefined => faults.last?.successor?.connection;
   const before = connection();
   faults.copyTail(primary);
-  for (const socket of successor.peer.sockets) socket.reset();
+  successor.peer.partition("both");
+  await context.until("the drop", context.recoveryMs, () => connection() !== before);
+  successor.peer.partition("none");
   const isNamedAgain = (): boolean => isNamed(cluster) && (connection() ?? before) !== before;
   await context.until("another naming", context.recoveryMs, isNamedAgain);
   await withoutBucket(stage, random.float() * 500);
@@ -287,7 +289,7 @@ async function stoppedClock(stage: Stage): Promise<void> {
   primary.powerFailure();
 }
 
-/** A successor that can't read the log leaves. It is the first to reach the bucket again. */
+/** The successor is the first to reach the bucket again, and must leave the primary in place. */
 async function leaving(stage: Stage): Promise<void> {
   const { primary, successor } = await settled(stage);
   stage.cluster.quiet = true;
