@@ -16,12 +16,7 @@ interface EpochRows {
 interface AcknowledgedRow {
   readonly value: string | undefined;
   readonly epoch: number;
-  /** Undefined: no master has acknowledged it. */
-  readonly atMs?: number;
 }
-
-/** What `accept-loss` may lose: 10 s, and the time that an answer takes. */
-const LOSS_MS_MAX = 10_300;
 
 /**
  * Checks the rows that masters write, acknowledge and find: every new master must have all
@@ -161,12 +156,11 @@ export class RowChecker {
     });
   }
 
-  /** Both tails of this epoch are given up. Only its newest rows may be missing from now on. */
-  acceptLoss(epoch: number): void {
+  /** Both tails of this epoch are given up. Only its rows after the log's may be missing now. */
+  acceptLoss(epoch: number, loggedRows: number): void {
     this.#undoneEpoch = epoch;
     const rows = this.#acknowledged;
-    const fromMs = (rows.at(-1)?.atMs ?? Infinity) - LOSS_MS_MAX;
-    rows.length = rows.findLastIndex((row) => row.epoch < epoch || (row.atMs ?? 0) < fromMs) + 1;
+    rows.length = rows.findLastIndex((row, index) => row.epoch < epoch || index < loggedRows) + 1;
   }
 
   /** Called before a master writes row `number`. */
@@ -201,7 +195,7 @@ export class RowChecker {
         );
       }
       if (before === undefined || epoch < before.epoch) {
-        this.#acknowledged[index] = { value, epoch, atMs: this.#nowMs() };
+        this.#acknowledged[index] = { value, epoch };
       }
     }
   }

@@ -12,6 +12,8 @@ export interface TailCheckerDeps {
   readonly rowChecker: RowChecker;
   /** False: the scenario wipes both tails only when the log has all their rows. */
   readonly mayLoseRows: boolean;
+  /** Returns how many rows the log has at a slot. */
+  readonly countRows: (slot: number) => number;
   readonly report: (error: unknown) => void;
 }
 
@@ -178,7 +180,9 @@ export class TailChecker {
     this.counts[kind === "release" ? "takeovers" : "rests"]++;
     if (kind !== "release" || !isAccepted || this.intactOwners(before).length > 0) return;
     this.counts.losses++;
-    if (this.#deps.mayLoseRows) this.#deps.rowChecker.acceptLoss(epoch);
+    if (this.#deps.mayLoseRows) {
+      this.#deps.rowChecker.acceptLoss(epoch, this.#deps.countRows(before.slot));
+    }
   }
 
   #checkPieces({ header, operations }: Entry, after: number): void {

@@ -2,6 +2,7 @@ import { problemText } from "../../src/base/testing/test-problems.ts";
 import type { Member } from "../../src/member/member.ts";
 import { checkDisk } from "../checks/disk-checker.ts";
 import { checkDurable } from "../checks/durability-checker.ts";
+import { rowsOf } from "../checks/undo-checker.ts";
 import { TailChecker } from "../checks/tail-checker.ts";
 import { noPeerFaults, PeerFabric } from "../environment/sim-peer-network.ts";
 import { FaultInjector } from "./fault-injector.ts";
@@ -122,6 +123,11 @@ export class Cluster {
       logChecker: this.logChecker,
       rowChecker: this.rowChecker,
       mayLoseRows: profile.scenario !== "Damage",
+      countRows: (slot) => {
+        const { logChecker, rowChecker } = this;
+        const deps = { logChecker, rowChecker, workload: profile.master.workload };
+        return rowsOf(logChecker.filesAt(slot), { ...deps, random: random.stream("loss") }).length;
+      },
       report,
     });
     this.logChecker.onEntry = (entry, before) => this.tailChecker.appended(entry, before);
