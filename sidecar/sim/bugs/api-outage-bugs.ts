@@ -2,7 +2,7 @@ import type { Election } from "../../src/member/election/election.ts";
 import { withApiOutage } from "../api-outage-scenario.ts";
 import type { ApiFault } from "../profile.ts";
 import { overriding } from "./patching.ts";
-import type { PlantedBug, PlantedBugDeps } from "./planted-bug.ts";
+import { withoutSuccessor, type PlantedBug, type PlantedBugDeps } from "./planted-bug.ts";
 
 function inElection(
   fault: ApiFault,
@@ -10,7 +10,10 @@ function inElection(
 ): PlantedBug {
   return {
     scenario: "ApiOutage",
-    adjust: (profile) => withApiOutage(profile, fault),
+    adjust: (profile) => {
+      const needsLease = fault === "All" || fault === "ApiThenBucket";
+      return withApiOutage(needsLease ? withoutSuccessor(profile) : profile, fault);
+    },
     election: (election, deps) => overriding(election, changes(election, deps)),
   };
 }

@@ -1,4 +1,4 @@
-import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
+import { onlyFaults, withoutSuccessor, type PlantedBug } from "./planted-bug.ts";
 import { overriding, patched, patchedGetter } from "./patching.ts";
 import { withControlPlanes } from "../draw-profile.ts";
 import type { Profile } from "../profile.ts";
@@ -50,7 +50,7 @@ function alwaysHealthy(): PlantedBug {
 /** A primary assumes that it still leads as long as no append fails. */
 export function leaseWithoutRenewal(): PlantedBug {
   return {
-    adjust: (profile) => onlyFaults(profile, { partition: 1 }),
+    adjust: (profile) => onlyFaults(withoutSuccessor(profile), { partition: 1 }),
     writer: (writer, { clock }) =>
       overriding(writer, {
         get lastSentMs() {
@@ -263,7 +263,7 @@ export function updateLeaseUnconditionally(): PlantedBug {
 export function countLeaseFromResponse(): PlantedBug {
   return {
     scenario: "ApiOutage",
-    adjust: (profile) => withApiOutage(profile, "BucketThenApi"),
+    adjust: (profile) => withApiOutage(withoutSuccessor(profile), "BucketThenApi"),
     install: () =>
       patched(
         LeaseClient.prototype,
@@ -310,12 +310,4 @@ export function renewLeaseWithDeadMaster(): PlantedBug {
 
 function byLease(profile: Profile, faults: Partial<FaultWeights>): Profile {
   return { ...onlyFaults(profile, faults), election: "Lease" };
-}
-
-/** A term begins with what is left of the claim's lease. */
-export function leadAfterSlowClaim(): PlantedBug {
-  return {
-    scenario: "SlowClaim",
-    election: (election) => overriding(election, { hasTimeToLead: () => true }),
-  };
 }

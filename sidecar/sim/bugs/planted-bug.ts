@@ -102,6 +102,11 @@ export function withoutBug(bug: PlantedBug): PlantedBug {
   };
 }
 
+/** Returns the profile without a successor, whose grants would take the place of the lease. */
+export function withoutSuccessor({ successor: _successor, ...profile }: Profile): Profile {
+  return profile;
+}
+
 /** A profile with only these faults. */
 export function onlyFaults(profile: Profile, faults: NonNullable<Profile["faults"]>): Profile {
   return { ...profile, faultEveryMs: profile.leaseMs / 2, faults };

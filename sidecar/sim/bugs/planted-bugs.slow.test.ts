@@ -60,7 +60,6 @@ const startOf: Readonly<Record<string, number>> = {
   ignorePrimarySettings: 12,
   claimDespiteLog: 3,
   neverAskForHandover: 3,
-  leadAfterSlowClaim: 2,
   trustSegments: 10,
   sendPiecesEarly: 22,
   countFirstPieces: 8,

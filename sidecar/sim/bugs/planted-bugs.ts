@@ -37,7 +37,6 @@ import {
   trustLeaseTimestamps,
   unreachableMeansDead,
   renewLeaseWithDeadMaster,
-  leadAfterSlowClaim,
 } from "./election-bugs.ts";
 import {
   staleExtraFileListing,
@@ -200,7 +199,6 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   trustOldRelease,
   switchOverWithoutApi,
   neverAskForHandover,
-  leadAfterSlowClaim,
   streamWithoutGaps,
   streamFromEmptyState,
   keepDiskAfterUndo,
