@@ -153,8 +153,7 @@ groups:
         severity: warning
         summary:
           "{{ $labels.namespace }}/{{ $labels.pod }} and its successor often answer each other late."
-        description:
-          "A sidecar stalls, or the network is slow. A little more pauses the master."
+        description: "A sidecar stalls, or the network is slow. A little more pauses the master."
   - name: metamaster-durability
     rules:
       - alert: MetaMasterWritesNotDurable
