@@ -18,7 +18,7 @@ export interface WalRetentionConfig {
 export interface WalRetentionDeps {
   readonly databases: () => readonly ShippedDatabase[];
   readonly links: Links;
-  readonly backlog: Pick<BacklogWatch, "isBehind">;
+  readonly backlog: Pick<BacklogWatch, "hasTails" | "isBehind">;
   /**
    * Returns whether a group of entries is being appended. Its files must stay until it is complete.
    */
@@ -41,6 +41,8 @@ export class WalRetention {
   #lastRoundMs = Infinity;
   #lastMeasuredMs = Number.NEGATIVE_INFINITY;
   #lastDurableMs = Number.NEGATIVE_INFINITY;
+  /** Whether the WALs exceeded the limit at the last measurement. */
+  #wasExceeded = false;
   #isStopped = false;
   /** The disk space that only the links and copies used at the last measurement. */
   retainedBytes = 0;
@@ -126,18 +128,22 @@ export class WalRetention {
       ({ wals, tables } = await this.#measure());
     }
 
-    if (wals <= maxRetainedBytes || isGroupOpen() || this.#areTailsTakingWal) return;
+    const mayKeep = this.#areTailsTakingWal;
+    this.#wasExceeded = wals > maxRetainedBytes;
+    if (!this.#wasExceeded || isGroupOpen() || mayKeep) return;
     for (const database of databases()) await database.wals.dropUnshipped(isGroupOpen);
     await this.#measure();
   }
 
   /**
-   * Whether the tails still take writes although the bucket doesn't. They will soon have the
-   * retained WALs too, whereas a checkpoint in their place would stop all writes.
+   * Whether the tails still take writes although the bucket may be unavailable. They will soon have
+   * the retained WALs too, whereas a checkpoint in their place would stop all writes.
    */
   get #areTailsTakingWal(): boolean {
-    const isRecent = this.#clock.monotonicMs() - this.#lastDurableMs < MEASURE_MS;
-    return isRecent && this.#deps.backlog.isBehind;
+    const { hasTails, isBehind } = this.#deps.backlog;
+    // An outage that has just begun is known by the next measurement.
+    if (hasTails && !this.#wasExceeded) return true;
+    return isBehind && this.#clock.monotonicMs() - this.#lastDurableMs < MEASURE_MS;
   }
 
   /** Returns the disk space that only the links and copies use, and updates `retainedBytes`. */
