@@ -19,7 +19,7 @@ const instant = (profile: Profile): Profile => ({
   },
 });
 
-type Event = "Takeover" | "Switchover" | "Restart";
+type Event = "Takeover" | "Switchover";
 
 /** Returns how many requests were made in a row, from the event until the next master started. */
 async function requestsInARow(event: Event, election: Profile["election"]): Promise<number> {
@@ -30,16 +30,16 @@ async function requestsInARow(event: Event, election: Profile["election"]): Prom
     const { scheduler } = context.environment;
     const stage = await Stage.set(context);
     const { primary, cluster } = stage;
-    for (const { route } of cluster.machines) route.slowStore = () => REQUEST_MS;
+    const { master } = primary;
+    // A switchover is prepared while the master serves, so those requests don't count.
+    const delayMs = (): number =>
+      event === "Switchover" && primary.master === master ? 0 : REQUEST_MS;
+    for (const { route } of cluster.machines) route.slowStore = delayMs;
     await stage.pass(10_000);
 
-    const { master } = primary;
     if (event === "Takeover") stage.lose(primary);
-    if (event === "Switchover") primary.member?.switchover({}, AbortSignal.any([])).catch(() => {});
-    if (event === "Restart") {
-      for (const standby of stage.standbys) stage.lose(standby);
-      primary.crash();
-      primary.start();
+    if (event === "Switchover") {
+      primary.member?.switchover({}, new AbortController().signal).catch(() => {});
     }
     await context.until("the master has exited", 60_000, () => primary.master !== master);
     const sinceMs = scheduler.nowMs + (event === "Takeover" ? DETECTION_MS : 0);
@@ -55,6 +55,8 @@ async function requestsInARow(event: Event, election: Profile["election"]): Prom
 test.each([
   ["Takeover", "Log", 7],
   ["Takeover", "Lease", 7],
+  ["Switchover", "Log", 7],
+  ["Switchover", "Lease", 7],
 ] as const)("a %s (%s) makes at most %i requests in a row", async (event, election, most) => {
   const count = await requestsInARow(event, election);
   expect(count).toBeGreaterThan(1);
