@@ -41,6 +41,8 @@ export function withLongOutage(
     scenario: "LongOutage",
     longOutage: cell,
     durability: "OnReply",
+    // Other scenarios keep so few WALs that a long wait loses one, which only an upload can mend.
+    ship: { ...profile.ship, maxRetainedBytes: 1e9 },
     ...(profile.successor && { successor: { ...profile.successor, backlog, checkedShare: 0.002 } }),
     master: {
       workload: {
@@ -235,16 +237,20 @@ class LongOutage {
    * running.
    */
   async #loseAnswerToDrop(): Promise<void> {
-    const { rowChecker } = this.#stage.cluster;
+    const { rowChecker, logChecker } = this.#stage.cluster;
     const { opens } = rowChecker;
-    const drops = (): number => this.#primary.member?.status.successor?.drops ?? 0;
-    const before = drops();
+    const { onEntry } = logChecker;
+    logChecker.onEntry = (entry, before) => {
+      onEntry(entry, before);
+      if (entry.header.successor !== undefined) return;
+      logChecker.onEntry = onEntry;
+      this.#primary.route.state = "mute";
+      this.#primary.apiRoute.state = "cut";
+    };
     this.#setBucket([this.#primary, this.#third], "Back");
     this.#successor.route.state = "refused";
-    await this.#context.until("the drop is sent", REPLACEMENT_MS, () => drops() > before);
-    this.#primary.route.state = "mute";
-    this.#primary.apiRoute.state = "cut";
-    await this.#context.until("the third takes over", WATCH_MS, () => rowChecker.opens > opens);
+    const isReplaced = (): boolean => rowChecker.opens > opens;
+    await this.#context.until("the third takes over", REPLACEMENT_MS + WATCH_MS, isReplaced);
     await this.#stage.pass(5000);
   }
 

@@ -2,6 +2,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { StandbyAnswers } from "../../log/standby-answers.ts";
+import { stopAfterMs } from "../election/deadlines.ts";
 
 /** How many leases the owner of the longer tail gets. It may have a head start of its own to wait. */
 const WAIT_LEASES = 4;
@@ -28,9 +29,9 @@ export interface OwnTail {
  */
 export class TailComparison {
   readonly #deps: TailComparisonDeps;
-  /** What this member has reported, and since when it has known of a longer tail (monotonic). */
+  /** What this member has reported, and until when it yields (monotonic). */
   #reported:
-    | { readonly connection: string; readonly piece: number; shorterSinceMs?: number }
+    | { readonly connection: string; readonly piece: number; untilMs: number; isShorter?: true }
     | undefined;
 
   constructor(deps: TailComparisonDeps) {
@@ -39,10 +40,8 @@ export class TailComparison {
 
   /** Returns whether this member must still leave the release after `last` to the other owner. */
   yields(last: EntryHeader | undefined): boolean {
-    const { clock, leaseMs } = this.#deps;
-    const { connection, shorterSinceMs = -Infinity } = this.#reported ?? {};
-    const isCurrent = connection === last?.successor?.connection;
-    return isCurrent && clock.monotonicMs() < shorterSinceMs + WAIT_LEASES * leaseMs;
+    const { connection, untilMs = -Infinity } = this.#reported ?? {};
+    return connection === last?.successor?.connection && this.#deps.clock.monotonicMs() < untilMs;
   }
 
   /**
@@ -50,21 +49,24 @@ export class TailComparison {
    * of the bucket and of `readLastPiece`.
    */
   async update(own: OwnTail, mayBeCopy: boolean, signal: AbortSignal): Promise<void> {
-    const { clock, logger, answers } = this.#deps;
+    const { clock, leaseMs, logger, answers } = this.#deps;
     const { connection = "", tails } = own.last.successor ?? {};
     if (this.#reported?.connection !== connection) {
       const piece = await own.readLastPiece();
       if (piece > (tails?.logged ?? 0)) {
         await answers.reportTail(own.claim, connection, piece, signal);
       }
-      this.#reported = { connection, piece };
+      // Both owners may have waited for the bucket, and the other one needs time to report.
+      const untilMs = mayBeCopy ? clock.monotonicMs() + stopAfterMs(leaseMs) : -Infinity;
+      this.#reported = { connection, piece, untilMs };
     }
 
     const reported = this.#reported;
-    if (!mayBeCopy || reported.shorterSinceMs !== undefined) return;
+    if (!mayBeCopy || reported.isShorter) return;
     const longest = await answers.longestTail(own.claim, connection, signal);
     if (longest <= Math.max(reported.piece, tails?.logged ?? 0)) return;
-    reported.shorterSinceMs = clock.monotonicMs();
+    reported.isShorter = true;
+    reported.untilMs = clock.monotonicMs() + WAIT_LEASES * leaseMs;
     logger.warn(
       { piece: reported.piece, longest },
       "The other tail has later writes than this member's, so its owner goes first",
