@@ -41,9 +41,13 @@ function dropWithoutBucket(): PlantedBug {
 
 /** The successor seals its tail although the bucket takes no PUT request. */
 function sealWithoutBucket(): PlantedBug {
-  return inCell(["PairIsPartitioned", "ReadOnly", "Lease"], () =>
-    patched(BucketStandbyAnswers.prototype, "tryPut", () => async () => undefined),
-  );
+  return {
+    ...inCell(["PairIsPartitioned", "ReadOnly", "Lease"], () =>
+      patched(BucketStandbyAnswers.prototype, "tryPut", () => async () => undefined),
+    ),
+    // The test of the store's fence sends a PUT request too.
+    replication: (replication) => ({ ...replication, checkStore: async () => undefined }),
+  };
 }
 
 function ignoreBacklogLimit(): PlantedBug {

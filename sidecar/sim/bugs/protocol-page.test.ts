@@ -15,7 +15,7 @@ test("each planted bug that the protocol names exists", () => {
 test("each function that the protocol names is declared in the file that it links to", () => {
   const links = [...page.matchAll(/\[`(#?\w+)`\]\(([^)]+\.ts)\)/g)];
   const missing = links.filter(([, name = "", path = ""]) => {
-    const declaration = new RegExp(`(function|class|interface|type|async|^ ) ${name}[( ]`, "m");
+    const declaration = new RegExp(`(function\\*?|class|interface|type|async|^ ) ${name}[( ]`, "m");
     return !declaration.test(readFileSync(join(docs, path), "utf8"));
   });
   expect(links.length).toBeGreaterThan(0);

@@ -5,37 +5,37 @@ test.each<[string, Proofs, Deadlines]>([
   [
     "without a Lease the last entry counts",
     { leaseSentMs: undefined, logSentMs: 100 },
-    { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: Infinity, heartbeatMs: 5100 },
+    { stopMs: 10_100, deadMs: 12_600, renewLeaseMs: Infinity, heartbeatMs: 5100 },
   ],
   [
     "an entry after the last renewal of the Lease extends the term",
     { leaseSentMs: 100, logSentMs: 9000 },
-    { fromMs: 9000, stopMs: 19_000, deadMs: 21_500, renewLeaseMs: 2100, heartbeatMs: 14_000 },
+    { stopMs: 19_000, deadMs: 21_500, renewLeaseMs: 2100, heartbeatMs: 14_000 },
   ],
   [
     "with a Lease an old entry shortens nothing",
     { leaseSentMs: 50_000, logSentMs: 100 },
-    { fromMs: 50_000, stopMs: 60_000, deadMs: 62_500, renewLeaseMs: 52_000, heartbeatMs: 55_000 },
+    { stopMs: 60_000, deadMs: 62_500, renewLeaseMs: 52_000, heartbeatMs: 55_000 },
   ],
   [
     "a grant shortens both deadlines, and changes no renewal",
     { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: 1000, detectionMs: 1500 } },
-    { fromMs: 1000, stopMs: 2000, deadMs: 2250, renewLeaseMs: 2100, heartbeatMs: 5100 },
+    { stopMs: 2000, deadMs: 2250, renewLeaseMs: 2100, heartbeatMs: 5100 },
   ],
   [
     "a grant doesn't replace the lease",
     { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: 12_000, detectionMs: 1500 } },
-    { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: 2100, heartbeatMs: 5100 },
+    { stopMs: 10_100, deadMs: 12_600, renewLeaseMs: 2100, heartbeatMs: 5100 },
   ],
   [
     "the lease may end the barriers, and the grant the master",
     { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: 10_000, detectionMs: 1500 } },
-    { fromMs: 10_000, stopMs: 10_100, deadMs: 11_250, renewLeaseMs: 2100, heartbeatMs: 5100 },
+    { stopMs: 10_100, deadMs: 11_250, renewLeaseMs: 2100, heartbeatMs: 5100 },
   ],
   [
     "a successor that has left shortens nothing",
     { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: Infinity, detectionMs: 1500 } },
-    { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: 2100, heartbeatMs: 5100 },
+    { stopMs: 10_100, deadMs: 12_600, renewLeaseMs: 2100, heartbeatMs: 5100 },
   ],
 ])("%s", (_name, proofs, deadlines) => {
   expect(deadlinesOf(15_000, proofs)).toEqual(deadlines);

@@ -34,8 +34,6 @@
  * - The watchdog has lost its connection to this process.
  */
 export interface Deadlines {
-  /** The time from which the watchdog counts. */
-  readonly fromMs: number;
   /** When the primary stops acknowledging writes, and the watchdog pauses its master. */
   readonly stopMs: number;
   /** When the sidecar kills a master that the watchdog has not paused. */
@@ -95,9 +93,9 @@ export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
  * Returns when the sidecar and the watchdog must kill the master: after 2/3 and 5/6 of the duration
  * `ms`, counted from `sentMs`.
  */
-function limitsOf(sentMs: number, ms: number): Pick<Deadlines, "fromMs" | "stopMs" | "deadMs"> {
+function limitsOf(sentMs: number, ms: number): Pick<Deadlines, "stopMs" | "deadMs"> {
   const deadMs = sentMs + Math.floor((ms * 5) / 6);
-  return { fromMs: sentMs, stopMs: sentMs + stopAfterMs(ms), deadMs };
+  return { stopMs: sentMs + stopAfterMs(ms), deadMs };
 }
 
 /**

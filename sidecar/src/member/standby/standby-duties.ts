@@ -4,7 +4,13 @@ import type { Problems } from "../../base/problems.ts";
 import type { Candidacy } from "../election/election.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { LinkHost, PrimaryLink } from "../successor/primary-link.ts";
-import { checkTailId, ownerOf, readLastPiece, tailOwners } from "../tail/named-tails.ts";
+import {
+  checkTailId,
+  ownerOf,
+  readLastPiece,
+  type LastPiece,
+  tailOwners,
+} from "../tail/named-tails.ts";
 import { problem, type SuccessorStatus } from "../successor/successor-status.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
@@ -312,11 +318,11 @@ export class StandbyDuties {
     const isConnected = current !== undefined && current.closedReason === undefined;
     if (isConnected || (!mayBeCopy && !isWaiting)) return;
 
-    const read = (): Promise<number> =>
+    const read = (): Promise<LastPiece> =>
       readLastPiece(deps.tail, config.member, last).catch((error: unknown) => {
         // The release finds and reports the same error.
         rethrowFailedAssertion(error);
-        return 0;
+        return { number: 0, aheadMs: 0 };
       });
     const own = { last, claim: this.#claimSlot, readLastPiece: read };
     await this.#comparison.update(own, mayBeCopy, stop);

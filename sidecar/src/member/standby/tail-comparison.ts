@@ -2,10 +2,12 @@ import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { StandbyAnswers } from "../../log/standby-answers.ts";
-import { stopAfterMs } from "../election/deadlines.ts";
+import type { LastPiece } from "../tail/named-tails.ts";
 
 /** How many leases the owner of the longer tail gets. It may have a head start of its own to wait. */
 const WAIT_LEASES = 4;
+/** How many leases the other owner has to report its tail, once the bucket is back. */
+const REPORT_LEASES = 3;
 
 export interface TailComparisonDeps {
   readonly clock: Clock;
@@ -18,7 +20,7 @@ export interface TailComparisonDeps {
 export interface OwnTail {
   readonly last: EntryHeader;
   readonly claim: number;
-  readonly readLastPiece: () => Promise<number>;
+  readonly readLastPiece: () => Promise<LastPiece>;
 }
 
 /**
@@ -50,14 +52,15 @@ export class TailComparison {
    */
   async update(own: OwnTail, mayBeCopy: boolean, signal: AbortSignal): Promise<void> {
     const { clock, leaseMs, logger, answers } = this.#deps;
-    const { connection = "", tails } = own.last.successor ?? {};
+    const { connection = "", tails, detectionMs = 0 } = own.last.successor ?? {};
     if (this.#reported?.connection !== connection) {
-      const piece = await own.readLastPiece();
+      const { number: piece, aheadMs } = await own.readLastPiece();
       if (piece > (tails?.logged ?? 0)) {
         await answers.reportTail(own.claim, connection, piece, signal);
       }
-      // Both owners may have waited for the bucket, and the other one needs time to report.
-      const untilMs = mayBeCopy ? clock.monotonicMs() + stopAfterMs(leaseMs) : -Infinity;
+      // Without an outage, the log reveals an older copy, and nobody has to wait.
+      const waits = mayBeCopy && aheadMs > detectionMs;
+      const untilMs = waits ? clock.monotonicMs() + REPORT_LEASES * leaseMs : -Infinity;
       this.#reported = { connection, piece, untilMs };
     }
 

@@ -75,20 +75,31 @@ export async function* unloggedEntries(
   }
 }
 
+/** The last piece of a tail. */
+export interface LastPiece {
+  readonly number: number;
+  /** How long after the log's last entry the primary made it. It is 0 if the log has the piece. */
+  readonly aheadMs: number;
+}
+
 /**
- * Returns the number of the last piece in this member's tail, which the entry must list. Throws
- * `TailDamaged` (corrupt) if the tail is known to lack an acknowledged piece.
+ * Returns the last piece in this member's tail, which the entry must list. Throws `TailDamaged`
+ * (corrupt) if the tail is known to lack an acknowledged piece.
  */
 export async function readLastPiece(
   tail: Tail,
   member: string,
   header: EntryHeader,
-): Promise<number> {
+): Promise<LastPiece> {
   const { connection = "", tails } = header.successor ?? {};
+  const { logged = 0, synced = 0 } = tails ?? {};
   await checkTailId(tail, member, header);
-  const { last } = await tail.read(connection, tails?.logged ?? 0, ENTRY_BODY_BYTES_MAX);
-  checkComplete(last, tails?.synced ?? 0);
-  return last;
+  const { last } = await tail.read(connection, logged, ENTRY_BODY_BYTES_MAX);
+  checkComplete(last, synced);
+
+  const [piece] = last > logged ? (await tail.read(connection, last - 1, 0)).pieces : [];
+  const madeMs = piece && decodePiece(piece.bytes).wallTimeMs;
+  return { number: last, aheadMs: (madeMs ?? header.wallTimeMs) - header.wallTimeMs };
 }
 
 /** Throws `TailDamaged` if a tail that ends at piece `last` is known to have synced a later one. */

@@ -18,6 +18,7 @@ export class EpochWriter implements LogWriter {
   readonly #log: LogWriter;
   readonly #onDurable: (draft: Draft, appended: Appended) => void;
   readonly #onError: (error: unknown) => void;
+  #position: Position;
   #released = false;
   #hasUndone = false;
 
@@ -36,6 +37,7 @@ export class EpochWriter implements LogWriter {
     },
   ) {
     this.#log = log;
+    this.#position = log.position;
     this.#onDurable = onDurable;
     this.#onError = term?.onError ?? (() => undefined);
     this.pieces = term?.makePieces((draft) =>
@@ -52,9 +54,13 @@ export class EpochWriter implements LogWriter {
     return this.#log.writer;
   }
 
-  /** Returns the position of the last durable entry. */
+  /**
+   * Returns the position of the last entry whose append has succeeded. The log writer's own
+   * position advances earlier, before it knows that the cluster still exists (rule 20 in
+   * docs/protocol.md).
+   */
   get position(): Position {
-    return this.#log.position;
+    return this.#position;
   }
 
   /** Returns when the last durable entry was sent (monotonic). */
@@ -121,6 +127,7 @@ export class EpochWriter implements LogWriter {
     try {
       const appended = await this.#log.append(draft, signal);
       assert(appended.header.epoch === this.epoch, "a term has written an entry of another epoch");
+      this.#position = appended.position;
       onStored?.(appended);
       return appended;
     } catch (error) {

@@ -230,12 +230,13 @@ async function nameTails(primary: Member, pieces: 0 | 1): Promise<void> {
   const connection = "c".repeat(32);
   const tails = { primary: await tail.prepare(2), successor: "f".repeat(32), logged: 0, synced: 0 };
   const content = { operations: [{ type: "remove", file: "@extra/x" } as const], sequences: [] };
-  if (pieces === 1)
+  if (pieces === 1) {
     await tail.append(
       connection,
       { number: 1, bytes: encodePiece({ kind: "wal", more: false, ...content }) },
       0,
     );
+  }
   await tail.close();
 
   const successor = { member: "other", connection, detectionMs: 5000, tails };
