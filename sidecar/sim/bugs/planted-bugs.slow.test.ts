@@ -77,6 +77,8 @@ const startOf: Readonly<Record<string, number>> = {
   acknowledgePartOfGroup: 4,
   resumePastAnyEdit: 67,
   waitForDeletedTails: 24,
+  leadByGrantDuringDrop: 4,
+  ignoreLongerTail: 4,
 };
 
 async function firstFailure(name: string): Promise<Outcome | undefined> {
