@@ -2,6 +2,7 @@
  * Says what an outage of the bucket means for a primary's clients. The operator, the plugin and
  * `metamaster status` all use these functions, so that they agree.
  */
+import type { Problem } from "./problems.ts";
 import type { BacklogStatus } from "./status.ts";
 
 /** How long a write must have waited to count as stuck. */
@@ -15,6 +16,7 @@ export interface WritePath {
     | { readonly hasTails?: boolean | undefined; readonly backlog?: BacklogStatus | undefined }
     | undefined;
   readonly ship?: { readonly successorLagSeconds?: number | undefined } | undefined;
+  readonly problems?: readonly Problem[] | undefined;
 }
 
 /**
@@ -23,7 +25,10 @@ export interface WritePath {
  * covers every cause of a wait: a full backlog, a lost successor, and a write that needs the
  * bucket.
  */
-export function tailsTakeWrites({ successor, ship }: WritePath = {}): boolean {
+export function tailsTakeWrites({ successor, ship, problems = [] }: WritePath = {}): boolean {
+  // A paused master writes nothing, so the successor lacks nothing.
+  if (problems.some(({ code }) => code === "MasterPaused")) return false;
+
   const { hasTails = false, backlog } = successor ?? {};
   const hasNoRoom = backlog?.roomSeconds === 0 && !backlog.isUploading;
   return hasTails && !hasNoRoom && (ship?.successorLagSeconds ?? Infinity) < STUCK_SECONDS;
@@ -61,7 +66,7 @@ function waitText({ bytes, maxBytes, roomSeconds }: BacklogStatus): string {
   const isFull = roomSeconds === 0 || maxBytes - bytes < Math.min(WRITE_BYTES_MAX, maxBytes / 2);
   return isFull
     ? "New writes wait, because the backlog has reached `barrier.maxBacklog`, `barrier.maxBacklogAge` or the free space of a disk."
-    : "New writes wait, because the successor doesn't confirm them, or because one of them needs the bucket.";
+    : "New writes wait, because the successor doesn't answer, or because one of them needs the bucket.";
 }
 
 /** Rounds a duration down to whole minutes, hours or days, such as `20 min`. */

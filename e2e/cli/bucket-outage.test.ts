@@ -107,10 +107,28 @@ function testLongOutage(open: () => Promise<TestBucket>): void {
 }
 
 function testOutage(open: () => Promise<TestBucket>): void {
-  test("the primary after an outage has every acknowledged row", async () => {
+  test("with a successor, writes continue, and the status reports their backlog", async () => {
     const bucket = await prepare(open);
     const alpha = await cluster.start("alpha", "Primary", bucket.options);
-    const beta = await cluster.start("beta", "Standby", bucket.options);
+    await cluster.start("beta", "Standby", bucket.options);
+    await alpha.untilStatusShows(/^successor +beta, whose disk/m);
+    const url = await alpha.masterUrl();
+    await bucket.takeDown();
+    await put(url, "during", "1");
+    await alpha.untilStatusShows(/^BACKLOG +The bucket takes no writes, .* Writes continue/m);
+    await put(url, "later", "1");
+    expect(await alpha.cli("status")).toMatchObject({ code: 13 });
+    await bucket.bringBack();
+    await alpha.untilNoError();
+    await alpha.stop();
+    expect(await keysOfNextPrimary()).toEqual(["during", "later"]);
+  });
+
+  test("without a successor, the primary after an outage has every acknowledged row", async () => {
+    const bucket = await prepare(open);
+    const options = { ...bucket.options, hasPeer: false };
+    const alpha = await cluster.start("alpha", "Primary", options);
+    const beta = await cluster.start("beta", "Standby", options);
     const url = await alpha.masterUrl();
     await put(url, "before", "1");
     await bucket.takeDown();

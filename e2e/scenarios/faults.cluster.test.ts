@@ -48,23 +48,26 @@ scenario("scaling from one to three members does not restart the primary", async
   expect((await meta.pods()).get("meta-0")).toEqual(before.get("meta-0"));
 });
 
-scenario("a primary without the bucket and the API server stops its master", async () => {
-  await switchOverToOperator();
-  const { name, address, node } = await meta.primaryAndNode();
-  await whileServing(meta, "without bucket and API server", async (client) => {
-    await whileDisconnected(node, ["api-server", "host"], async () => {
-      await meta.untilOtherPrimary(name);
-      await client.untilAcknowledged();
-      const request = fetch(`http://${address}:${MASTER_PORT}/kv/late`, {
-        method: "PUT",
-        body: "late",
-        signal: AbortSignal.timeout(2 * LEASE_MS),
+scenario(
+  "a primary without the bucket and the API server is replaced by its successor",
+  async () => {
+    await switchOverToOperator();
+    const { name, address, node } = await meta.primaryAndNode();
+    await whileServing(meta, "without bucket and API server", async (client) => {
+      await whileDisconnected(node, ["api-server", "host"], async () => {
+        await meta.untilOtherPrimary(name);
+        await client.untilAcknowledged();
+        const request = fetch(`http://${address}:${MASTER_PORT}/kv/late`, {
+          method: "PUT",
+          body: "late",
+          signal: AbortSignal.timeout(2 * LEASE_MS),
+        });
+        await expect(request.then(({ status }) => status)).rejects.toThrow();
       });
-      await expect(request.then(({ status }) => status)).rejects.toThrow();
     });
-  });
-  await meta.untilStable(3);
-});
+    await meta.untilStable(3);
+  },
+);
 
 scenario.slow("a primary is replaced although the operator loses the pod network too", async () => {
   await switchOverToOperator();

@@ -130,6 +130,7 @@ scenario.slow("a successor whose sidecar is killed resumes without the bucket", 
   const primary = await meta.untilStable(3);
   const successor = await meta.untilSuccessor();
   const before = await meta.pods();
+  const restarts = await meta.restarts(successor, "metamaster");
   await whileServing(meta, "successor killed without the bucket", async (client) => {
     await store.kill();
     try {
@@ -138,7 +139,7 @@ scenario.slow("a successor whose sidecar is killed resumes without the bucket", 
       // The kubelet would restart a sidecar that has failed its liveness probe for 30 s.
       await sleep(45_000);
       await client.untilAcknowledged();
-      expect(await meta.restarts(successor, "metamaster")).toBe(1);
+      expect(await meta.restarts(successor, "metamaster")).toBe(restarts + 1);
       expect(await isEvicted(cluster, successor)).toBe(false);
     } finally {
       await store.restart();

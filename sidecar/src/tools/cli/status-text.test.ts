@@ -9,6 +9,7 @@ const denied = problemFrom("Log", "BucketAccessDenied", "Slot 7 is not durable y
 const away = problemFrom("Bucket", "BucketUnavailable", "503");
 const full = problemFrom("Disk", "DiskFull", "The bucket is fine, the disk is full.");
 const missing = problemFrom("Shipping", "DatabaseMissing", "There is no database.");
+const paused = problemFrom("Master", "MasterPaused", "The master is paused.");
 const oldCa = problemFrom("Files", "ReloadFailed", "An earlier CA is in use.");
 const leads = { name: "a", role: "Primary", canTakeOver: false, ageSeconds: 0, isSilent: false };
 const follows = { name: "b", role: "Standby", canTakeOver: true, ageSeconds: 50, isSilent: false };
@@ -154,6 +155,7 @@ test.each([
   ["continue", 0, [denied], 13, /^BACKLOG .* for 3 min\..* Writes continue\.$/m],
   ["continue while it is uploaded", 0, [], 13, /^BACKLOG/m],
   ["continue, but the disk fails", 0, [denied, full], 12, /^BACKLOG/m],
+  ["can't reach a paused master", 0, [paused, denied], 12, /^BACKLOG .* New writes wait/m],
   ["wait", 6, [], 12, /^BACKLOG .* New writes wait/m],
 ])("a backlog is shown if writes %s", (_what, successorLagSeconds, problems, code, row) => {
   const successor = { member: "b", hasTails: true, backlog };

@@ -157,8 +157,10 @@ function failsClients(status: Fields): boolean {
 }
 
 /** Reads the fields of a status that say where a primary's writes go. */
-function writePathOf({ successor, ship }: Fields): WritePath {
+function writePathOf(status: Fields): WritePath {
+  const { successor, ship } = status;
   return {
+    problems: problemsOf(status),
     successor: statusSchema.shape.successor.safeParse(successor).data,
     ship: shipSchema.pick({ successorLagSeconds: true }).safeParse(ship).data,
   };
