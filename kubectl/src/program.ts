@@ -258,7 +258,7 @@ function addControlCommands(program: Command, invoke: Invoke): void {
     .command("switchover")
     .summary("make another member primary without losing a write")
     .description(
-      "Sets `spec.switchover` and waits until the new master serves. The old primary uploads its last writes first.\n\nThe command also works if the old primary hangs or is unreachable. If that primary can't reach the bucket, its pod is deleted, but only if this loses no acknowledged write. If the new master doesn't start, the old primary takes over again and the command fails.",
+      "Sets `spec.switchover` and waits until the new master serves. The old primary uploads its last writes first.\n\nThe command also works if the old primary hangs or is unreachable. While it has a backlog of writes that the bucket lacks, the switchover waits. If a primary without tails can't reach the bucket, its pod is deleted, but only if this loses no acknowledged write. If the new master doesn't start, the old primary takes over again and the command fails.",
     )
     .argument(...name)
     .option("--to <member>", "the standby to hand over to, such as meta-1; default: the best one")
