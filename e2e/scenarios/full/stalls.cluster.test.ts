@@ -38,14 +38,6 @@ const scenario = setUpTestBed(3, async (testBed) => {
 });
 afterAll(async () => await plugin?.close());
 
-/** A scenario reads its rows at the master's own port, which ends the protection for a minute. */
-async function untilProtected(): Promise<void> {
-  await eventually("the direct connection is named", async () =>
-    (await meta.message("AcknowledgedWritesDurable")).includes("DirectClients"),
-  );
-  await meta.untilCondition("AcknowledgedWritesDurable", "True AsExpected");
-}
-
 /** Checks why the operator has replaced a primary, and lets it replace the next one at once. */
 async function forgetReplacement(symptom: string): Promise<void> {
   await meta.untilStable(2);
@@ -70,7 +62,7 @@ scenario("a master that pauses is not Ready, and stays", async () => {
 });
 
 scenario("the primary stays while no member reaches the bucket", async () => {
-  await untilProtected();
+  await meta.untilSuccessor();
   const before = await meta.pods();
   await whileServing(meta, "bucket away for 90 s", () =>
     whileDisconnected(cluster.node(1), ["host"], () =>
@@ -82,7 +74,7 @@ scenario("the primary stays while no member reaches the bucket", async () => {
 });
 
 scenario("the successor takes over if only the primary can't reach the bucket", async () => {
-  await untilProtected();
+  await meta.untilSuccessor();
   const { name, node } = await meta.primaryAndNode();
   await whileServing(meta, "only the primary without the bucket", async (client) => {
     await whileDisconnected(node, ["host"], async () => {
