@@ -1,3 +1,4 @@
+import { REPLACEMENT_MS } from "./outage/long-outage-table.ts";
 import { Violation } from "./checks/violation.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
@@ -113,7 +114,10 @@ async function primaryIsCutOff(outage: Outage): Promise<void> {
     primary.route.state = "cut";
   }
   const successor = (): Machine | undefined => cluster.primaries.find((each) => each !== primary);
-  await context.until("a standby takes over", 6 * leaseMs, () => successor() !== undefined);
+  // With tails, a primary that is cut off serves until its successor has waited (rule 34).
+  const hasTails = primary.member?.status.successor?.hasTails === true;
+  const limitMs = 6 * leaseMs + (losesBucket && hasTails ? REPLACEMENT_MS : 0);
+  await context.until("a standby takes over", limitMs, () => successor() !== undefined);
   if (!losesBucket && primary.member?.status.fencedTotal !== 0) {
     throw new Violation("HealthyPrimaryStays", `no handover in order: ${cluster.describe()}`);
   }

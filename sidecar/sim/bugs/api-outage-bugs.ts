@@ -10,10 +10,8 @@ function inElection(
 ): PlantedBug {
   return {
     scenario: "ApiOutage",
-    adjust: (profile) => {
-      const needsLease = fault === "All" || fault === "ApiThenBucket";
-      return withApiOutage(needsLease ? withoutSuccessor(profile) : profile, fault);
-    },
+    // A successor's grants would hide a mistake about the Lease or the log.
+    adjust: (profile) => withApiOutage(withoutSuccessor(profile), fault),
     election: (election, deps) => overriding(election, changes(election, deps)),
   };
 }

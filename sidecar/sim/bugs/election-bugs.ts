@@ -173,7 +173,7 @@ export function trustRunsOfClone(): PlantedBug {
 export function silentWhenIdle(): PlantedBug {
   return {
     scenario: "ControlPlanes",
-    adjust: withControlPlanes,
+    adjust: (profile) => withControlPlanes(withoutSuccessor(profile)),
     election: (election) =>
       overriding(election, {
         lead: (term, signal) => {
@@ -193,6 +193,7 @@ export function silentWhenIdle(): PlantedBug {
 /** A candidate claims after half of the lease. */
 export function claimAfterHalfLease(): PlantedBug {
   return {
+    adjust: withoutSuccessor,
     election: (election, { clock, leaseMs }) => {
       let lastMs = clock.monotonicMs();
       return overriding(election, {
@@ -295,7 +296,7 @@ export function trustLeaseTimestamps(): PlantedBug {
 /** An unreachable holder is sometimes taken for dead. */
 export function unreachableMeansDead(): PlantedBug {
   return {
-    adjust: (profile) => byLease(profile, { partition: 2, freeze: 2 }),
+    adjust: (profile) => byLease(withoutSuccessor(profile), { partition: 2, freeze: 2 }),
     holderCheck: (holderCheck, _store, { random }) => ({
       ...holderCheck,
       hasEnded: async () => random.chance(0.15),

@@ -1,6 +1,6 @@
 import { ProgressWatch } from "../../src/bucket/progress-watch.ts";
 import { patched } from "./patching.ts";
-import type { PlantedBug } from "./planted-bug.ts";
+import { withoutSuccessor, type PlantedBug } from "./planted-bug.ts";
 
 /** A request to the bucket that hangs is repeated only after its deadline. */
 export function waitForHungRequests(): PlantedBug {
@@ -14,6 +14,7 @@ const unwatched: ProgressWatch["run"] = ({ signal }, work) =>
 export function waitForHungUploads(): PlantedBug {
   return {
     scenario: "Hanging",
+    adjust: withoutSuccessor,
     install: () => patched(ProgressWatch.prototype, "run", () => unwatched),
   };
 }

@@ -75,7 +75,7 @@ export function raceOldPrimary(): PlantedBug {
 export function overlookRefusedPuts(): PlantedBug {
   return {
     scenario: "SharedOutage",
-    values: ["PutsDenied", "Log", "Survives", "Async"],
+    values: ["PutsDenied", "Log", "None", "Survives", "Async"],
     install: () => patched(SharedOutage.prototype, "checkPuts", () => async () => undefined),
   };
 }

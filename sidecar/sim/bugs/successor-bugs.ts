@@ -6,19 +6,21 @@ import { AppendQueue } from "../../src/replica/ship/append/append-queue.ts";
 import { ConnectedPrimary } from "../../src/member/successor/connected-primary.ts";
 import { ConnectedStandby } from "../../src/member/successor/connected-standby.ts";
 import { decodeMessage, encodeMessage } from "../../src/member/successor/peer-messages.ts";
+import { PrimaryLink } from "../../src/member/successor/primary-link.ts";
 import { PieceQueue } from "../../src/member/successor/piece-queue.ts";
 import { noFaults } from "../environment/network.ts";
 import type { Profile, SuccessorScript } from "../profile.ts";
 import { inScript } from "./in-script.ts";
 import { overriding, patched } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
-import { HeadStart } from "../../src/member/standby/head-start.ts";
 
 // The comments name the broken rules of the model checkers in models/.
 
 const slowBucket = (): Partial<Profile> => ({ network: { ...noFaults, delayMsMax: 40 } });
 const isNaming = (draft: Draft): boolean => draft.kind === "successor" && !!draft.successor;
 const isDrop = (draft: Draft): boolean => draft.kind === "successor" && !draft.successor;
+/** A drop is sent only once another entry has succeeded, which is usually a heartbeat. */
+const isPartOfDrop = (draft: Draft): boolean => isDrop(draft) || draft.kind === "heartbeat";
 
 /** `any-member-claims`: standbys don't look at the tails that the log names. */
 function claimDespiteTails(): PlantedBug {
@@ -133,7 +135,7 @@ function sendPiecesDuringDrop(): PlantedBug {
 /** `drop-overtakes` */
 function dropBeforePieces(): PlantedBug {
   return {
-    ...inScript("Leaving", {}, ({ ship }) => ({ ship: { ...ship, maxDelayMs: 500 } })),
+    ...inScript("LostSuccessor", {}, ({ ship }) => ({ ship: { ...ship, maxDelayMs: 500 } })),
     install: () =>
       inQueue(
         "appendInOrder",
@@ -266,7 +268,13 @@ function countGrantFromAnswer(): PlantedBug {
 }
 
 function withRight(mayRelease: ConnectedPrimary["mayRelease"]): Pick<PlantedBug, "install"> {
-  return { install: () => patched(ConnectedPrimary.prototype, "mayRelease", () => mayRelease) };
+  return {
+    install: () =>
+      undoAll(
+        patched(ConnectedPrimary.prototype, "mayRelease", () => mayRelease),
+        patched(PrimaryLink.prototype, "mayBeLeading", () => () => false),
+      ),
+  };
 }
 
 function shortened(bytes: Uint8Array): Uint8Array {
@@ -296,23 +304,6 @@ function releaseBeforeDetection(): PlantedBug {
 
 const isAnyNamed: ConnectedPrimary["mayRelease"] = (successor) => successor !== undefined;
 
-/** `releases-after-goodbye` */
-function releaseAfterLeaving(): PlantedBug {
-  const script = inScript("Leaving", {}, () => ({ members: 2 }));
-  return {
-    ...script,
-    install: () => {
-      const undoRight = patched(ConnectedPrimary.prototype, "mayRelease", () => isAnyNamed);
-      // The old primary's head start after a shared outage would hide this bug.
-      const undoHeadStart = patched(HeadStart.prototype, "leftMs", () => () => 0);
-      return () => {
-        undoHeadStart();
-        undoRight();
-      };
-    },
-  };
-}
-
 /** `any-standby-releases` */
 function releaseWithoutBeingNamed(): PlantedBug {
   // While the log names tails, another rule already stops a standby that has none.
@@ -329,9 +320,8 @@ export const successorBugs: Readonly<Record<string, () => PlantedBug>> = {
   passEarlierEntry,
   answerAfterRelease,
   needGrantAfterNaming: () => leadWithoutGrant("SlowNaming", isNaming),
-  needNoGrantDuringDrop: () => leadWithoutGrant("SlowDrop", isDrop),
+  needNoGrantDuringDrop: () => leadWithoutGrant("SlowDrop", isPartOfDrop),
   countGrantFromAnswer,
   releaseBeforeDetection,
-  releaseAfterLeaving,
   releaseWithoutBeingNamed,
 };

@@ -11,6 +11,7 @@ import {
   lengthsMs,
   limits,
   losses,
+  REPLACEMENT_MS,
   type LongOutageCell,
 } from "./long-outage-table.ts";
 
@@ -18,8 +19,6 @@ import {
 const SLACK_MS = 3000;
 /** For how long the scenario watches the cluster after the further fault. */
 const WATCH_MS = 60_000;
-/** The minute, one more test of the bucket, the detection time, and the upload. */
-const REPLACEMENT_MS = 110_000;
 const LOOK_MS = 100;
 
 /** Returns the profile of a cell. Its master flushes and compacts, but needs no upload to write. */

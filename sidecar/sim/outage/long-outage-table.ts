@@ -73,3 +73,9 @@ export const lengthsMs = { Minute: 40_000, Hours: 2 * 3_600_000 } as const;
 
 /** The limits of the cells `SizeLimit` and `AgeLimit`. */
 export const limits = { SizeLimit: { maxBytes: 40_000 }, AgeLimit: { maxAgeMs: 10_000 } } as const;
+
+/**
+ * The time in which a successor replaces a primary that alone lacks the bucket: the minute, one
+ * more test of the bucket, the detection time, and the upload.
+ */
+export const REPLACEMENT_MS = 110_000;

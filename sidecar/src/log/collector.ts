@@ -460,7 +460,8 @@ export class Collector {
    * snapshot is kept, no trim is safe.
    *
    * The bases of a snapshot that was stored or listed late may have been marked as orphans. They
-   * are left out of the trims, and a later trim marks them once that snapshot has expired.
+   * are left out of the trims, and a later trim marks them once that snapshot has expired. The same
+   * holds for the bases of the snapshot from which this member was once restored.
    */
   #allowedTrims(due: readonly PendingTrim[]): {
     trims: readonly PendingTrim[];
@@ -476,7 +477,8 @@ export class Collector {
     );
     const inUse = objectKeysOf(now);
     for (const { slot } of kept) inUse.add(snapshotKey(slot));
-    const bases = new Set(kept.flatMap((each) => each.bases));
+    const restoredBases = [...now.files.values()].flatMap(partsOf).map(({ key }) => key);
+    const bases = new Set([...restoredBases, ...kept.flatMap((each) => each.bases)]);
     const trims = due.map((trim) => ({
       ...trim,
       keys: trim.keys.filter((key) => !bases.has(key)),
