@@ -3,13 +3,17 @@ import { END_HINT_KEY, SEGMENT_PREFIX, logKey } from "../../src/log/format/entry
 import { BucketRepair } from "../../src/replica/verify/bucket-repair.ts";
 import { SIMULATED_SEGMENT_SLOTS } from "../cluster/simulated-config.ts";
 import { overriding, patched } from "./patching.ts";
-import type { PlantedBug } from "./planted-bug.ts";
+import { withoutSuccessor, type PlantedBug } from "./planted-bug.ts";
 
 /** Only a listing finds the entries after a long hole. */
 export function ignoreEndHint(): PlantedBug {
   return {
     scenario: "Loss",
-    adjust: (profile) => ({ ...profile, election: "Log", listingDelayMsMax: 20_000 }),
+    adjust: (profile) => ({
+      ...withoutSuccessor(profile),
+      election: "Log",
+      listingDelayMsMax: 20_000,
+    }),
     bucket: (bucket) =>
       overriding(bucket, {
         get: async (key, call) => (key === END_HINT_KEY ? undefined : await bucket.get(key, call)),

@@ -128,21 +128,23 @@ function ignoreDamagedTail(): PlantedBug {
 
 /** `takes-old-pieces`: those of an earlier connection. */
 function takeOldPieces(): PlantedBug {
-  const connections = new Map<string, string>();
+  const connections = new Set<string>();
   return inTail(
-    "LostPrimary",
-    (tail, member) => ({
+    "DamagedTail",
+    (tail) => ({
       append: (connection, ...rest) => {
-        connections.set(member, connection);
+        connections.add(connection);
         return tail.append(connection, ...rest);
       },
-      read: (connection, after, bytesMax) =>
-        tail.read(connections.get(member) ?? connection, after, bytesMax),
+      read: async (connection, after, bytesMax) => {
+        for (const each of connections) {
+          const content = await tail.read(each, after, bytesMax);
+          if (content.last > 0) return content;
+        }
+        return await tail.read(connection, after, bytesMax);
+      },
     }),
-    ({ master }) => ({
-      members: 2,
-      master: { ...master, process: { ...master.process, writeEveryMs: 600, jobEveryMs: 5000 } },
-    }),
+    withFault("RollBack"),
   );
 }
 

@@ -35,7 +35,7 @@ function alwaysGiveHeadStart(): PlantedBug {
 function trustEveryMaster(): PlantedBug {
   return {
     scenario: "SharedOutage",
-    values: ["Async", "Standby", "Network", "Survives", "Following"],
+    values: ["Async", "Standby", "Power", "Survives", "Following"],
     install: () => patchedGetter(SharedOutage.prototype, "hasAcknowledgedWrites", () => true),
   };
 }

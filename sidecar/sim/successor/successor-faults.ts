@@ -178,8 +178,9 @@ export class SuccessorFaults {
     if (this.#isAsking()) return;
     const machine = machines.find(({ member }) => {
       const status = member?.status;
-      const isAtEnd = status?.position?.slot === last.slot && status.canTakeOver;
-      return isAtEnd && status.successor?.waitsFor !== undefined;
+      const isWaiting = status?.canTakeOver === true && status.successor?.waitsFor !== undefined;
+      // The status has the last applied slot, which is before an unfinished group.
+      return isWaiting && member?.planLoss().slot === last.slot;
     });
     if (machine === undefined) return;
     log(`a person ACCEPTS THE LOSS after slot ${last.slot} on ${machine.name}`);
