@@ -2186,7 +2186,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 spec:
   maxUnavailable: 1
@@ -2204,7 +2204,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 automountServiceAccountToken: false
 ---
@@ -2215,7 +2215,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -2237,7 +2237,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -2267,7 +2267,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2463,7 +2463,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2480,7 +2480,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -2499,7 +2499,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2526,7 +2526,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -2545,7 +2545,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 spec:
   replicas: 2
@@ -2559,7 +2559,7 @@ spec:
       labels:
         app.kubernetes.io/name: metamaster-operator
         app.kubernetes.io/instance: metamaster
-        app.kubernetes.io/version: 0.4.0
+        app.kubernetes.io/version: 0.5.0
         app.kubernetes.io/part-of: metamaster
       annotations:
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
@@ -2574,7 +2574,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: operator
-          image: metamaster:0.4.0
+          image: metamaster:0.5.0
           imagePullPolicy: IfNotPresent
           command:
             - /bin/node
@@ -2598,7 +2598,7 @@ spec:
                 fieldRef:
                   fieldPath: spec.nodeName
             - name: METAMASTER_IMAGE
-              value: metamaster:0.4.0
+              value: metamaster:0.5.0
             - name: WATCH_NAMESPACE
               value: ""
             - name: LOG_LEVEL
@@ -2670,7 +2670,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Fail
@@ -2770,7 +2770,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Ignore
@@ -2811,7 +2811,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Ignore
@@ -2853,7 +2853,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator.metamaster-system
@@ -2867,7 +2867,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator-services.metamaster-system
@@ -2881,7 +2881,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator-statefulsets.metamaster-system

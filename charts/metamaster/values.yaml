@@ -1,7 +1,7 @@
 # The settings of the operator's chart. Helm checks every value against values.schema.json.
 
 image:
-  # The image of the operator and of the sidecars. To build it yourself: docker build -t metamaster:0.4.0 .
+  # The image of the operator and of the sidecars. To build it yourself: docker build -t metamaster:0.5.0 .
   repository: metamaster
   # Defaults to the chart's appVersion.
   tag: ""
