@@ -163,6 +163,17 @@ test.each([[["Checkpoint"]], [["Retention"]], [["Log", "Shipping"]]] as const)(
   },
 );
 
+test("a problem of the log doesn't hide a canary's failure that the bucket doesn't cause", async () => {
+  const { old, next, spare, pod } = await start();
+  await world.settle(old.member.switchover({ to: "next" }, never));
+  const error = new MetaMasterError("BucketUnavailable", "the store is away");
+  next.shipper?.problems.childUntil().set("Log", error);
+  next.shipper?.problems.childUntil().set("Shipping", error);
+  faults["its files can't be shipped"]?.(pod, next);
+  await world.until(() => spare.role === "Primary");
+  expect(spare.member.status.failedRollout?.reason).toContain("Can't read a file");
+});
+
 test.each([{ ready: true }, "NoAnswer"] as const)(
   "a canary stays if only a stale watch calls it unready, and a request finds %j",
   async (fresh) => {

@@ -4,7 +4,7 @@ import { pause } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
 import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 import type { Failure } from "../../../../api/src/failure-causes.ts";
-import { findProblemFrom } from "../../../../api/src/problems.ts";
+import { findProblemFrom, isCausedByBucket } from "../../../../api/src/problems.ts";
 import type { Serving } from "../../../../api/src/status.ts";
 import type { Master } from "../../member/master.ts";
 import type { Member } from "../../member/member.ts";
@@ -238,15 +238,15 @@ export class ServingCheck {
   }
 
   /**
-   * Returns why the master's files can't be uploaded, or undefined if they can. Also returns
-   * undefined while the log itself has a problem, because an unavailable bucket is not the pod
-   * template's fault.
+   * Returns why the master's files can't be uploaded, or undefined if they can. While the log
+   * itself has a problem, errors of the bucket don't count, because an unavailable bucket is not
+   * the pod template's fault.
    */
   get #shippingProblem(): string | undefined {
     const { problems } = this.#deps.member;
-    return findProblemFrom(problems, "Log")
-      ? undefined
-      : findProblemFrom(problems, "Shipping")?.message;
+    const isOutage = findProblemFrom(problems, "Log") !== undefined;
+    const own = isOutage ? problems.filter((each) => !isCausedByBucket(each)) : problems;
+    return findProblemFrom(own, "Shipping")?.message;
   }
 
   /** Makes this primary step down, and marks the failure as one of the rollout. */
