@@ -38,7 +38,7 @@ function folder(): TestBucket {
     takeDown: async () => renameSync(bucket, `${bucket}.away`),
     bringBack: async () => renameSync(`${bucket}.away`, bucket),
     errorShown:
-      /^error +[Ss]lot \d+ is not durable yet: The bucket folder \S+ does not exist\. Check that its file system is mounted/m,
+      /^error +[Ss]lot \d+ is not in the bucket yet: The bucket folder \S+ does not exist\. Check that its file system is mounted/m,
     close: async () => undefined,
   };
 }
@@ -51,7 +51,10 @@ async function server(name: ServerName): Promise<TestBucket> {
     options: { store: { url, endpoint: proxy.endpoint } },
     takeDown: () => proxy.set({ kind: "reset" }),
     bringBack: () => proxy.set({ kind: "none" }),
-    errorShown: new RegExp(`^error +[Ss]lot \\d+ is not durable yet: .*${url.split("/")[2]}`, "m"),
+    errorShown: new RegExp(
+      `^error +[Ss]lot \\d+ is not in the bucket yet: .*${url.split("/")[2]}`,
+      "m",
+    ),
     close: async () => {
       await proxy.stop();
       await running.stop();

@@ -122,7 +122,7 @@ describe("the health", () => {
   });
 
   test("is NotDurable while the primary can't upload", () => {
-    const text = `Slot 9 is not durable yet: Could not create log/9 in ${url}/: 404 NoSuchBucket`;
+    const text = `Slot 9 is not in the bucket yet: Could not create log/9 in ${url}/: 404 NoSuchBucket`;
     const noBucket = having(problemFrom("Log", "BucketNotFound", text));
     const observation = observe([primary(noBucket), standby(1), standby(2)]);
     expect(statusView(observation)).toMatchObject({

@@ -14,7 +14,7 @@ const NO_SPACE = "Could not write to /data/meta/000012.sst: no space is left on 
 export const notDurable = problemFrom(
   "Log",
   "BucketTimeout",
-  "Slot 76 is not durable yet: Could not create log/76 in s3://bucket/meta: no answer within 5000 ms.",
+  "Slot 76 is not in the bucket yet: Could not create log/76 in s3://bucket/meta: no answer within 5000 ms.",
 );
 export const bucketTimeout = problemFrom("Bucket", "BucketTimeout", NO_ANSWER);
 export const cantConnect = problemFrom(

@@ -123,7 +123,7 @@ test("a release that the bucket refuses is in the status", async () => {
     );
   const c = await waiting(start("c", { recoveryWriter }));
   void c.member.acceptLoss(1, signal).catch(() => undefined);
-  await world.until(() => c.problems === "Slot 2 is not durable yet: read-only");
+  await world.until(() => c.problems === "Slot 2 is not in the bucket yet: read-only");
 });
 
 test("a claim that the bucket refuses is in the status until it succeeds", async () => {

@@ -9,7 +9,9 @@ type Writer = Pick<LogWriter, "position" | "lastError">;
 export function watchWriter(problems: Problems, writer: Writer): void {
   problems.watch("Log", () => {
     const { lastError, position } = writer;
-    return lastError && errorWithContext(`Slot ${position.slot + 1} is not durable yet`, lastError);
+    return (
+      lastError && errorWithContext(`Slot ${position.slot + 1} is not in the bucket yet`, lastError)
+    );
   });
 }
 

@@ -397,6 +397,6 @@ function logPutFailure(logger: Logger, failure: PutFailure | undefined): void {
   const { slot, error, tries, pauseMs } = failure;
   logger.debug(
     { slot, tries, pauseMs: Math.round(pauseMs), code: error.code },
-    `slot ${slot} is not durable yet: ${error.message}`,
+    `slot ${slot} is not in the bucket yet: ${error.message}`,
   );
 }

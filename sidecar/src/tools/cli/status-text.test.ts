@@ -5,7 +5,7 @@ import { problem } from "../../member/successor/successor-status.ts";
 import { statusExitCode, statusText } from "./status-text.ts";
 import { problemFrom } from "../../base/testing/test-problems.ts";
 
-const denied = problemFrom("Log", "BucketAccessDenied", "Slot 7 is not durable yet: 403");
+const denied = problemFrom("Log", "BucketAccessDenied", "Slot 7 is not in the bucket yet: 403");
 const away = problemFrom("Bucket", "BucketUnavailable", "503");
 const full = problemFrom("Disk", "DiskFull", "The bucket is fine, the disk is full.");
 const missing = problemFrom("Shipping", "DatabaseMissing", "There is no database.");

@@ -42,7 +42,7 @@ test.each([
   expect(view({ members: [a, { ...b, ...record }] }, log).rows[1]?.lagSeconds).toBe(lagSeconds);
 });
 
-const denied = problemFrom("Log", "BucketAccessDenied", "Slot 7 is not durable yet: 403");
+const denied = problemFrom("Log", "BucketAccessDenied", "Slot 7 is not in the bucket yet: 403");
 const third = (role: string, more?: object) => ({ members: [a, b, listed("c", role, more)] });
 
 test.each([
