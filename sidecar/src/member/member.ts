@@ -21,6 +21,7 @@ import { isClearedByRestart, haltFor, type Halt } from "./rules/halt-reasons.ts"
 import { diskFailure } from "./switchover/failing-disk.ts";
 import { type DiskFault, DiskCheck } from "./failures/disk-check.ts";
 import { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
+import { isNeededSuccessor } from "./roles/needed-successor.ts";
 import { runPromoting } from "./roles/promoting.ts";
 import { runPrimary } from "./roles/primary.ts";
 import { RepeatedFailures } from "./failures/repeated-failures.ts";
@@ -258,6 +259,16 @@ export class Member {
     if (term === undefined || term.writer.released || !leads(term.facts)) {
       throw new MetaMasterError("NotPrimary", "Another member may have taken over.");
     }
+  }
+
+  /**
+   * Returns whether this member is the primary or the successor while their tails stand in for the
+   * bucket. The service then depends on both.
+   */
+  async holdsBacklog(): Promise<boolean> {
+    const { term } = this.#memory;
+    if (term === undefined) return await isNeededSuccessor(this.#shared);
+    return term.succession?.status.backlog !== undefined;
   }
 
   /** Records that the Service selects this primary, which ends its takeover for the clients. */

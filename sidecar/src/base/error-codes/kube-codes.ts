@@ -36,6 +36,12 @@ export const kubeErrorCodes = {
     meaning: "A Secret or ConfigMap that the pod's containers need for their start was deleted.",
     remedy: "Create it again. Until then, don't restart the members or switch over.",
   },
+  KubePodNeeded: {
+    kind: "transient",
+    meaning: "The sidecar would replace its pod, but the pod holds writes that the bucket lacks.",
+    remedy:
+      "Make the bucket available again, and the pod is replaced. If only new pods can end the outage, for example with new credentials in environment variables, delete the pods of the primary and its successor, and keep their volumes.",
+  },
   KubeRequestInvalid: {
     kind: "invalid",
     meaning: "The Kubernetes API rejected a request as invalid.",

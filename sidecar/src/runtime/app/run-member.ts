@@ -198,7 +198,8 @@ async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
         pod &&
         ((signal) => {
           const hold = deps.master.container?.hold;
-          return confirmStartInputs({ ...system, logger, problems, ...pod, hold }, signal);
+          const { member } = served;
+          return confirmStartInputs({ ...system, logger, problems, ...pod, member, hold }, signal);
         }),
       isMasterEvicted: () => pod?.watch.view?.isTerminating === true,
       turnClientsAway: (isTurnedAway) => {
@@ -456,7 +457,11 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
     if (proxies.length > 0) served.preStop = makePreStop({ ...run, ...pod, proxies });
     const onServing = (): void => served.member.recordInService();
     inBackground((signal) => keepRoleLabel({ ...tasks, ...term, ...pod, onServing }, signal));
-    const standby = { roles: served.board, isRoleAware: pod.gateType === "RoleAware" };
+    const standby = {
+      member: served.member,
+      roles: served.board,
+      isRoleAware: pod.gateType === "RoleAware",
+    };
     inBackground((signal) => replaceOutdatedStandby({ ...tasks, ...pod, ...standby }, signal));
   }
   if (kubernetes !== undefined) {

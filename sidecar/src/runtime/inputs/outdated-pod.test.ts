@@ -27,6 +27,7 @@ let over: AbortController;
 let deletions: number;
 let others: PodView[];
 let isCordoned: boolean;
+let holdsBacklog: boolean;
 
 /** Writes the copy of the Secret, as the kubelet does. */
 function writeCopy(files: Readonly<Record<string, string>>, object = "secret.s"): void {
@@ -49,6 +50,7 @@ function sidecar(secret?: Readonly<Record<string, string>>): OutdatedPodDeps {
       clusterPods: async () => others,
       isOnCordonedNode: async () => isCordoned,
     },
+    member: { holdsBacklog: async () => holdsBacklog },
     clock,
     logger: silent,
     problems: testProblems(),
@@ -70,6 +72,7 @@ beforeEach(() => {
   deletions = 0;
   others = [];
   isCordoned = false;
+  holdsBacklog = false;
   writeCopy({ password: "first" });
 });
 
@@ -109,6 +112,28 @@ test("an outdated standby keeps its pod while its node is cordoned", async () =>
   isCordoned = false;
   await pass(6000);
   expect(deletions).toBe(1);
+});
+
+test("an outdated standby keeps its pod while it holds a backlog, and reports that it waits", async () => {
+  const roles = new RoleBoard(clock);
+  roles.enter("Standby", "following");
+  holdsBacklog = true;
+  const deps = sidecar();
+  void replaceOutdatedStandby({ ...deps, roles, isRoleAware: false }, over.signal);
+  writeCopy({ password: "second" });
+  await pass(20_000);
+  expect(deletions).toBe(0);
+  expect(deps.problems.list()).toMatchObject([
+    {
+      source: "Pod",
+      code: "KubePodNeeded",
+      message: expect.stringMatching(/change of a Secret.*environment variables/),
+    },
+  ]);
+
+  holdsBacklog = false;
+  await pass(6000);
+  expect([deletions, deps.problems.list()]).toEqual([1, []]);
 });
 
 test("a takeover on a cordoned node restarts the master's container instead of the pod", async () => {

@@ -10,14 +10,14 @@ import { untilAborted } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { RoleBoard } from "../../member/role-board.ts";
 import type { StartInputs } from "./start-inputs.ts";
-import type { OwnPod } from "../pod/own-pod.ts";
+import { replacePod, type OwnPod, type ReplacePodDeps } from "../pod/own-pod.ts";
 
 const CHECK_MS = 5000;
 /** How long a takeover waits for the kubelet to update the start inputs. */
 const REFRESH_MS_MAX = 3000;
 const REFRESH_CHECK_MS = 20;
 
-export interface OutdatedPodDeps extends TaskDeps {
+export interface OutdatedPodDeps extends TaskDeps, Pick<ReplacePodDeps, "member"> {
   readonly inputs: Pick<StartInputs, "isEmpty" | "changed" | "deleted" | "isRefreshed">;
   readonly pod: Pick<OwnPod, "patch" | "delete" | "clusterPods" | "isOnCordonedNode">;
 }
@@ -55,7 +55,7 @@ export async function replaceOutdatedStandby(
       ({ isTerminating, labels }) => isTerminating || labels[ROLE_LABEL] === undefined,
     );
     if (isAnyRestarting) return undefined;
-    await replacePod(deps, changed, signal);
+    await replaceOutdatedPod(deps, changed, signal);
     return "Done";
   };
   const name = "replace this pod after a change of a Secret or ConfigMap";
@@ -82,7 +82,7 @@ export async function confirmStartInputs(deps: TakeoverDeps, signal: AbortSignal
     return;
   }
 
-  await replacePod(deps, changed, signal);
+  await replaceOutdatedPod(deps, changed, signal);
   await untilAborted(Promise.withResolvers<never>().promise, signal);
 }
 
@@ -115,14 +115,12 @@ async function refreshInputs(deps: OutdatedPodDeps, signal: AbortSignal): Promis
   }
 }
 
-async function replacePod(
-  { pod, logger }: OutdatedPodDeps,
+async function replaceOutdatedPod(
+  deps: OutdatedPodDeps,
   changed: readonly string[],
   signal: AbortSignal,
 ): Promise<void> {
-  logger.info(
-    { changed },
-    "A Secret or ConfigMap has changed since this pod's containers read it, replacing the pod",
-  );
-  await pod.delete(signal);
+  const message =
+    "A Secret or ConfigMap has changed since this pod's containers read it, replacing the pod";
+  await replacePod(deps, { message, fields: { changed } }, signal);
 }

@@ -1,5 +1,7 @@
 import { MASTER_ANNOTATION } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { Member } from "../../member/member.ts";
 import { withLastLogLines, type Failure } from "../../../../api/src/failure-causes.ts";
 import { field, fieldsOf, itemsOf } from "../../base/text/json.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
@@ -84,6 +86,7 @@ export class OwnPod {
 
   /**
    * Deletes this pod, so that its StatefulSet creates a new one. Succeeds if it is gone already.
+   * Call it only through `replacePod`.
    */
   async delete(signal: AbortSignal): Promise<void> {
     try {
@@ -199,6 +202,44 @@ export class OwnPod {
   #isThis(pod: unknown): boolean {
     return field(pod, "metadata", "uid") === this.#uid;
   }
+}
+
+/** What `replacePod` uses. */
+export interface ReplacePodDeps {
+  readonly pod: Pick<OwnPod, "delete">;
+  readonly member: Pick<Member, "holdsBacklog">;
+  readonly logger: Logger;
+}
+
+/** The log line that says why a pod is replaced. */
+interface Replacement {
+  readonly message: string;
+  readonly fields?: Readonly<Record<string, unknown>>;
+  readonly level?: "info" | "warn";
+}
+
+/**
+ * Logs why this pod is replaced, and deletes it. Throws `KubePodNeeded` instead while its member
+ * holds a backlog, because a new pod could not take its place without the bucket. The caller's task
+ * then reports the wait as a problem, and decides again at its next attempt.
+ */
+export async function replacePod(
+  { pod, member, logger }: ReplacePodDeps,
+  { message, fields = {}, level = "info" }: Replacement,
+  signal: AbortSignal,
+): Promise<void> {
+  if (await member.holdsBacklog()) {
+    throw new MetaMasterError(
+      "KubePodNeeded",
+      "This pod must be replaced, but stays for now, because the service depends on it while the bucket is unavailable.",
+      {
+        hint: "If only new pods can end the outage, for example with new credentials in environment variables, delete the pods of the primary and its successor, and keep their volumes.",
+      },
+    );
+  }
+
+  logger[level](fields, message);
+  await pod.delete(signal);
 }
 
 /**

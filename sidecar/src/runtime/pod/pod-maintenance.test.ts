@@ -3,6 +3,7 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { untilAborted } from "../../base/concurrency/scope.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
+import type { Problems } from "../../base/problems.ts";
 import { RoleBoard } from "../../member/role-board.ts";
 import { Gate } from "./gate.ts";
 import type { PodView } from "./own-pod.ts";
@@ -20,7 +21,11 @@ let isStopped: boolean;
 let master: { isRunning: boolean; isReachable: boolean };
 let view: Partial<PodView>;
 let hold: { hasHeld: boolean };
-let status: { ineligibleReason: string | undefined };
+let status: { ineligibleReason: string | undefined; primary?: { member: string } };
+let holdsBacklog: boolean;
+let problems: Problems;
+/** What the watch yields first, if a test needs more than annotations. */
+let watched: Partial<PodView>;
 
 beforeEach(() => {
   clock = new ManualClock();
@@ -34,10 +39,22 @@ beforeEach(() => {
   view = { backOff: { cause: "Exited", code: "137", reason: "it exited with code 137" } };
   hold = { hasHeld: false };
   status = { ineligibleReason: "MasterNotHeld" };
+  holdsBacklog = false;
+  watched = {};
+  maintain();
+});
+
+function maintain(): void {
+  problems = testProblems();
   const gate = new Gate();
   gate.open();
   const deps = {
-    member: { roles, status, setContainerBackOff: () => undefined },
+    member: {
+      roles,
+      status,
+      setContainerBackOff: () => undefined,
+      holdsBacklog: async () => holdsBacklog,
+    },
     hold,
     stopMember: () => void (isStopped = true),
     gate,
@@ -49,7 +66,7 @@ beforeEach(() => {
         return view;
       },
       async *views(signal: AbortSignal) {
-        yield { annotations: {} };
+        yield { annotations: {}, ...watched };
         await untilAborted(terminating.promise, signal);
         yield { annotations: {}, isTerminating: true };
       },
@@ -57,10 +74,10 @@ beforeEach(() => {
     gateType: "HoldProcess",
     clock,
     logger: silent,
-    problems: testProblems(),
+    problems,
   };
   maintaining = maintainPod(deps as never, over.signal);
-});
+}
 
 afterEach(async () => {
   over.abort(new Error("over"));
@@ -147,3 +164,39 @@ test.each([
     expect(deletions).toBe(expected);
   },
 );
+
+const backOff = { cause: "Exited", reason: "it exited with code 137" } as const;
+
+test.each<[string, "Primary" | "Standby", Partial<PodView>, string | undefined]>([
+  ["a primary's master is in back-off", "Primary", { backOff }, undefined],
+  ["a successor's master is in back-off", "Standby", { backOff }, "MasterNotHeld"],
+  [
+    "a successor's master doesn't restart",
+    "Standby",
+    { anySidecarRestarted: true },
+    "MasterNotHeld",
+  ],
+  [
+    "a successor's sidecar and watchdog have restarted",
+    "Standby",
+    { sidecarsRestarted: true },
+    undefined,
+  ],
+])("a pod is replaced only after its backlog is gone, if %s", async (_, role, shown, reason) => {
+  over.abort(new Error("over"));
+  await maintaining;
+  over = new AbortController();
+  isCordoned = false;
+  holdsBacklog = true;
+  view = shown;
+  watched = shown;
+  status = { ineligibleReason: reason, primary: { member: "other" } };
+  roles.enter(role, "the bucket is unavailable");
+  maintain();
+  await pass(90_000);
+  expect([deletions, problems.list().map(({ code }) => code)]).toEqual([0, ["KubePodNeeded"]]);
+
+  holdsBacklog = false;
+  await pass(12_000);
+  expect([deletions, problems.list()]).toEqual([1, []]);
+});

@@ -1,5 +1,5 @@
 import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
-import type { OwnPod } from "./own-pod.ts";
+import { replacePod, type OwnPod } from "./own-pod.ts";
 import type { Gate } from "./gate.ts";
 import type { Member } from "../../member/member.ts";
 import type { MemberConfig } from "../../member/member-config.ts";
@@ -61,7 +61,10 @@ export async function maintainPod(deps: PodMaintenanceDeps, signal: AbortSignal)
   ];
   if (gateType === "HoldProcess") {
     const name = "replace this pod, whose master's container doesn't restart";
-    tasks.push(retryUntilDone(deps, name, replaceIfNotRestarted, signal));
+    // The time outlasts a failed attempt, so that a retry doesn't wait for another minute.
+    const notHeld = { sinceMs: deps.clock.monotonicMs() };
+    const replace = (): Promise<void> => replaceIfNotRestarted(deps, notHeld, signal);
+    tasks.push(retryUntilDone(deps, name, replace, signal));
   }
   if (gateType === "HoldStart") {
     tasks.push(
@@ -130,17 +133,13 @@ async function handOverWhenDeleted(deps: PodMaintenanceDeps, signal: AbortSignal
  * aborts. With `gate: HoldStart`, the kubelet would otherwise restart the master's container
  * without asking the gate.
  */
-async function replaceAfterTerm(
-  { member, gate, pod, logger }: PodMaintenanceDeps,
-  signal: AbortSignal,
-): Promise<void> {
+async function replaceAfterTerm(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
+  const { member, gate } = deps;
   for (let { state } = member.roles; ; state = await member.roles.after(state.version, signal)) {
     if (!gate.wasOpened || gate.isOpen || termRoles.has(state.role)) continue;
-    logger.info(
-      { role: state.role },
-      "This member is no longer primary, replacing its pod to hold the master back again",
-    );
-    await pod.delete(signal);
+    const message =
+      "This member is no longer primary, replacing its pod to hold the master back again";
+    await replacePod(deps, { message, fields: { role: state.role } }, signal);
     // Nothing is left to do until the kubelet stops this process.
     await member.roles.after(Infinity, signal);
   }
@@ -158,7 +157,7 @@ async function replaceAfterEarlierRun(
   deps: PodMaintenanceDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  const { member, gate, masterWasRunning, pod, clock, logger } = deps;
+  const { member, gate, masterWasRunning, pod, clock } = deps;
   if (!masterWasRunning && (await pod.get(signal))?.masterStarted !== true) return;
 
   for (;;) {
@@ -166,8 +165,8 @@ async function replaceAfterEarlierRun(
     await clock.sleep(ROLE_CHECK_MS, signal);
   }
 
-  logger.info({}, "The master's container was started in an earlier run, replacing its pod");
-  await pod.delete(signal);
+  const message = "The master's container was started in an earlier run, replacing its pod";
+  await replacePod(deps, { message }, signal);
 }
 
 /**
@@ -180,13 +179,16 @@ async function replaceAfterEarlierRun(
  * that time the member can't take over, or leads again without a master. Kubernetes 1.35.0 to
  * 1.35.3 may never restart the container (kubernetes/kubernetes#137146).
  */
-async function replaceIfNotRestarted(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
-  const { member, pod, clock, logger } = deps;
-  let sinceMs = clock.monotonicMs();
+async function replaceIfNotRestarted(
+  deps: PodMaintenanceDeps,
+  notHeld: { sinceMs: number },
+  signal: AbortSignal,
+): Promise<void> {
+  const { member, pod, clock } = deps;
   for (;;) {
     await clock.sleep(BACK_OFF_CHECK_MS, signal);
-    if (!awaitsRestart(deps)) sinceMs = clock.monotonicMs();
-    const isOverdue = clock.monotonicMs() - sinceMs >= NOT_HELD_MS_MAX;
+    if (!awaitsRestart(deps)) notHeld.sinceMs = clock.monotonicMs();
+    const isOverdue = clock.monotonicMs() - notHeld.sinceMs >= NOT_HELD_MS_MAX;
     if (!isOverdue && !isHeldUpByBackOff(deps)) continue;
 
     // If the node is cordoned, a new pod with a local volume could not be scheduled, whereas the
@@ -195,8 +197,8 @@ async function replaceIfNotRestarted(deps: PodMaintenanceDeps, signal: AbortSign
     await clock.sleep(BACKOFF.maxMs, signal);
   }
 
-  logger.info({}, "The kubelet doesn't restart the master's container in time, replacing the pod");
-  await pod.delete(signal);
+  const message = "The kubelet doesn't restart the master's container in time, replacing the pod";
+  await replacePod(deps, { message }, signal);
 }
 
 /**
@@ -243,18 +245,14 @@ function followsAnotherPrimary(member: Member): boolean {
  * If both failed again, the kubelet could delay both restarts for longer than a lease, and no
  * process could stop the master. So the pod is replaced before it becomes primary.
  */
-async function replaceAfterRestarts(
-  { member, pod, watch, clock, logger }: PodMaintenanceDeps,
-  signal: AbortSignal,
-): Promise<void> {
+async function replaceAfterRestarts(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
+  const { member, watch, clock } = deps;
   for await (const { sidecarsRestarted } of watch.views(signal)) {
     if (!sidecarsRestarted) continue;
     while (!followsAnotherPrimary(member)) await clock.sleep(ROLE_CHECK_MS, signal);
-    logger.warn(
-      {},
-      "Sidecar and watchdog of this pod were both restarted, replacing it before it becomes primary",
-    );
-    await pod.delete(signal);
+    const message =
+      "Sidecar and watchdog of this pod were both restarted, replacing it before it becomes primary";
+    await replacePod(deps, { message, level: "warn" }, signal);
     return;
   }
 }
@@ -266,17 +264,15 @@ async function replaceAfterRestarts(
  * pod and returns, except with `gate: RoleAware`.
  */
 async function watchPod(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
-  const { member, pod, logger, isDatabaseOpen, gateType, watch } = deps;
+  const { member, isDatabaseOpen, gateType, watch } = deps;
   let handled: string | undefined;
   for await (const view of watch.views(signal)) {
     const isPrimary = member.roles.state.role === "Primary";
     member.setContainerBackOff(view.backOff);
     if (view.backOff !== undefined && gateType !== "RoleAware" && isPrimary && !isDatabaseOpen()) {
-      logger.warn(
-        {},
-        "The master's container is in CrashLoopBackOff, replacing its pod so that another member can lead",
-      );
-      await pod.delete(signal);
+      const message =
+        "The master's container is in CrashLoopBackOff, replacing its pod so that another member can lead";
+      await replacePod(deps, { message, level: "warn" }, signal);
       return;
     }
 
