@@ -77,7 +77,6 @@ const startOf: Readonly<Record<string, number>> = {
   waitForDeletedTails: 24,
   leadByGrantDuringDrop: 4,
   ignoreLongerTail: 4,
-  ignoreDamagedTail: 9,
   releaseWithoutBeingNamed: 16,
   ignoreDamagedTail: 9,
   raceOldPrimary: 3,

@@ -93,6 +93,7 @@ class LongOutage {
     if (isIn(losses, fault)) await this.#loseOne(fault);
     else if (isIn(intruders, fault)) await this.#intrude(fault);
     else if (fault === "OnlyPrimaryIsCutOff") await this.#cutOffPrimary();
+    else if (fault === "RebootedSuccessorSeesBucket") await this.#strandPrimary();
     else if (fault === "DropIsUnanswered") await this.#loseAnswerToDrop();
     else await this.#hiccup(fault);
 
@@ -229,6 +230,17 @@ class LongOutage {
     await this.#expectService(55_000);
     const limitMs = REPLACEMENT_MS - 55_000;
     await this.#context.until("the successor takes over", limitMs, () => logChecker.epoch > epoch);
+  }
+
+  /** The successor and the bucket are two of three, although the primary lives. */
+  async #strandPrimary(): Promise<void> {
+    const { rowChecker } = this.#stage.cluster;
+    const { opens } = rowChecker;
+    this.#successor.powerFailure();
+    this.#setBucket(this.#stage.standbys, "Back");
+    this.#successor.start();
+    const isReplaced = (): boolean => rowChecker.opens > opens;
+    await this.#context.until("the successor takes over", REPLACEMENT_MS, isReplaced);
   }
 
   /**

@@ -47,7 +47,8 @@ export const intruders = [
 
 const dimensions = {
   /**
-   * With `OnlyPrimaryIsCutOff`, the successor takes over after a minute. With `DropIsUnanswered`,
+   * With `OnlyPrimaryIsCutOff`, the successor takes over after a minute. With
+   * `RebootedSuccessorSeesBucket`, it does so although it can't resume. With `DropIsUnanswered`,
    * the third member takes over from a primary that doesn't know that its drop has landed.
    */
   fault: [
@@ -55,6 +56,7 @@ const dimensions = {
     ...losses,
     ...intruders,
     "OnlyPrimaryIsCutOff",
+    "RebootedSuccessorSeesBucket",
     "DropIsUnanswered",
   ],
   /** With `ReadOnly`, only PUT requests fail. */

@@ -40,7 +40,7 @@ export interface StandbyAnswers {
   takeProof(slot: number, connection: string, signal: AbortSignal): Promise<boolean>;
   /**
    * Records that a tail has the pieces of `connection` up to number `piece`. `slot` is that of the
-   * last claim.
+   * log's last entry.
    */
   reportTail(slot: number, connection: string, piece: number, signal: AbortSignal): Promise<void>;
   /** Returns the highest number that `reportTail` has recorded for a connection, or 0. */

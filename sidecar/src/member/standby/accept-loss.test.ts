@@ -196,7 +196,7 @@ test("after a damaged last entry, the claim records a loss of unknown size", asy
   const c = world.machine("c");
   c.crash();
   await waiting(start("c", withDamaged(1, "c")));
-  expect(c.member.planLoss()).toEqual({ slot: 1, epoch: 1, waitsFor: [] });
+  expect(c.member.planLoss()).toEqual({ slot: 1, epoch: 1, oldPrimary: "unknown", waitsFor: [] });
   expect(await world.settle(c.member.acceptLoss(1, signal))).toEqual({ at: 2 });
   await world.until(() => c.role === "Primary");
   expect(found).toEqual([["c", {}]]);

@@ -3,6 +3,7 @@ import { assert, rethrowFailedAssertion } from "../../base/assert.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { Candidacy } from "../election/election.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
+import type { PositionFound } from "../../log/log-positions.ts";
 import type { LinkHost, PrimaryLink } from "../successor/primary-link.ts";
 import {
   checkTailId,
@@ -54,6 +55,8 @@ export class StandbyDuties {
   readonly #tracker: LogTracker;
   readonly #link: PrimaryLink;
   readonly #cutOff: CutOffWatch;
+  /** The bucket has denied a release. This member asks for the Lease only after a test has passed. */
+  #wasDenied = false;
   readonly #comparison: TailComparison;
   /** The last probe of the primary: where the log ended, and when it was sent. */
   #probed: { readonly slot: number; readonly atMs: number } | undefined;
@@ -203,6 +206,8 @@ export class StandbyDuties {
       await this.#checkTailId(last);
       await this.#watchCutOff(last);
     }
+    if (this.#wasDenied && isAtEnd) await this.#tryPut();
+    this.#wasDenied = false;
     if (last !== undefined && isAtEnd) {
       await this.#compareTails(last);
       await this.#probeIfWaiting(last);
@@ -287,6 +292,20 @@ export class StandbyDuties {
     return mayGrantAgain ? () => this.#tryPut() : undefined;
   }
 
+  /**
+   * Runs the checks before a release. A member that may read the bucket but not write to it gives
+   * up the Lease, which would block the other tail's owner.
+   */
+  async #checkBeforeRelease(last: EntryHeader): Promise<PositionFound> {
+    try {
+      return await this.#standby.checkBeforeWrite(this.#context.stop, this.#testPutFor(last));
+    } catch (error) {
+      this.#wasDenied = hasCode(error, "BucketAccessDenied");
+      if (this.#wasDenied && this.#standby.mayHoldLease) await this.#standby.leave();
+      throw error;
+    }
+  }
+
   /** Sends a test PUT request, and rejects if the bucket would not accept a claim. */
   #tryPut(): Promise<void> {
     const { replication, config, stop } = this.#context;
@@ -324,8 +343,7 @@ export class StandbyDuties {
         rethrowFailedAssertion(error);
         return { number: 0, aheadMs: 0 };
       });
-    const own = { last, claim: this.#claimSlot, readLastPiece: read };
-    await this.#comparison.update(own, mayBeCopy, stop);
+    await this.#comparison.update({ last, readLastPiece: read }, mayBeCopy, stop);
   }
 
   /**
@@ -475,7 +493,7 @@ export class StandbyDuties {
     const isOwner = this.#owns(last);
     const acceptedLoss = isOwner ? undefined : tails && { connection, logged: tails.logged };
 
-    const found = await this.#standby.checkBeforeWrite(stop, this.#testPutFor(last));
+    const found = await this.#checkBeforeRelease(last);
     this.isTrimmed = found === "trimmed";
     if (this.isTrimmed) return undefined;
 

@@ -16,11 +16,21 @@ export interface TailComparisonDeps {
   readonly answers: Pick<StandbyAnswers, "reportTail" | "longestTail">;
 }
 
-/** The log's last entry, the slot of its epoch's claim, and the last piece in this member's tail. */
+/** The log's last entry, and the last piece in this member's tail. */
 export interface OwnTail {
   readonly last: EntryHeader;
-  readonly claim: number;
   readonly readLastPiece: () => Promise<LastPiece>;
+}
+
+/** What this member has reported for one connection of a successor. */
+interface Report {
+  readonly connection: string;
+  readonly piece: number;
+  /** The log's last slot at that time. Both owners store and look for reports under it. */
+  slot?: number;
+  /** Until when this member yields (monotonic). */
+  untilMs: number;
+  isShorter?: true;
 }
 
 /**
@@ -31,10 +41,7 @@ export interface OwnTail {
  */
 export class TailComparison {
   readonly #deps: TailComparisonDeps;
-  /** What this member has reported, and until when it yields (monotonic). */
-  #reported:
-    | { readonly connection: string; readonly piece: number; untilMs: number; isShorter?: true }
-    | undefined;
+  #reported: Report | undefined;
 
   constructor(deps: TailComparisonDeps) {
     this.#deps = deps;
@@ -47,17 +54,14 @@ export class TailComparison {
   }
 
   /**
-   * Reports this member's tail once, and with `mayBeCopy` looks for a longer one. Throws the errors
-   * of the bucket and of `readLastPiece`.
+   * Reports this member's tail once per entry, and with `mayBeCopy` looks for a longer one. Throws
+   * the errors of the bucket and of `readLastPiece`.
    */
   async update(own: OwnTail, mayBeCopy: boolean, signal: AbortSignal): Promise<void> {
     const { clock, leaseMs, logger, answers } = this.#deps;
     const { connection = "", tails, detectionMs = 0 } = own.last.successor ?? {};
     if (this.#reported?.connection !== connection) {
       const { number: piece, aheadMs } = await own.readLastPiece();
-      if (piece > (tails?.logged ?? 0)) {
-        await answers.reportTail(own.claim, connection, piece, signal);
-      }
       // Without an outage, the log reveals an older copy, and nobody has to wait.
       const waits = mayBeCopy && aheadMs > detectionMs;
       const untilMs = waits ? clock.monotonicMs() + REPORT_LEASES * leaseMs : -Infinity;
@@ -65,8 +69,13 @@ export class TailComparison {
     }
 
     const reported = this.#reported;
+    const { slot } = own.last;
+    if (reported.slot !== slot && reported.piece > (tails?.logged ?? 0)) {
+      await answers.reportTail(slot, connection, reported.piece, signal);
+    }
+    reported.slot = slot;
     if (!mayBeCopy || reported.isShorter) return;
-    const longest = await answers.longestTail(own.claim, connection, signal);
+    const longest = await answers.longestTail(slot, connection, signal);
     if (longest <= Math.max(reported.piece, tails?.logged ?? 0)) return;
     reported.isShorter = true;
     reported.untilMs = clock.monotonicMs() + WAIT_LEASES * leaseMs;

@@ -19,6 +19,7 @@ import type { Election } from "../election/election.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { PrimaryLink } from "../successor/primary-link.ts";
+import { TailComparison } from "./tail-comparison.ts";
 import { readLastPiece, tailOwners } from "../tail/named-tails.ts";
 import { appendRelease } from "./append-release.ts";
 import { HeadStart } from "./head-start.ts";
@@ -161,6 +162,10 @@ export class TailUploader {
 
     const preflight = new Preflight({ clock, replication, stop: signal });
 
+    const answers = replication.standbyAnswers;
+    const comparison = new TailComparison({ ...deps, leaseMs: config.leaseMs, answers });
+    const turn = { headStart, comparison };
+
     let last = first;
     let hasTails = true;
     let entriesOfPrimary = 0;
@@ -168,7 +173,7 @@ export class TailUploader {
       // One entry of the primary may be a late PUT. A second one that lists this tail shows that the
       // tail is in use elsewhere: this disk is a clone, and lacks the original's later pieces.
       while (hasTails && entriesOfPrimary < 2) {
-        const next = await this.#awaitEntry(replication, last, election, headStart, signal);
+        const next = await this.#awaitEntry(replication, last, election, turn, signal);
         if (next !== undefined) {
           last = next;
           election.recordEntry(next, clock.monotonicMs());
@@ -199,11 +204,16 @@ export class TailUploader {
     { reader }: Replication,
     last: ReadEntry,
     election: Election,
-    headStart: HeadStart,
+    { headStart, comparison }: { headStart: HeadStart; comparison: TailComparison },
     signal: AbortSignal,
   ): Promise<ReadEntry | undefined> {
-    const { link, deps } = this.#context;
+    const { config, link, deps } = this.#context;
     const { clock } = deps;
+    const { header } = last;
+    const own = {
+      last: header,
+      readLastPiece: () => untilAborted(readLastPiece(deps.tail, config.member, header), signal),
+    };
     for (;;) {
       const since = election.changed.count;
       const sentMs = clock.monotonicMs();
@@ -211,10 +221,14 @@ export class TailUploader {
       const next = await reader.next(last.position, signal);
       if (next !== undefined) return next;
       election.recordEmptyPoll(sentMs);
+      if (tailOwners(header).includes(config.member)) {
+        await comparison.update(own, !link.hasGranted(header), signal);
+      }
 
       const nowMs = clock.monotonicMs();
       headStart.recordAnswer(nowMs, hasCode(election.ineligibleReason, "LeaseUnreachable"));
-      if (headStart.leftMs(nowMs, undefined) === 0 && !link.mayBeLeading(last.header)) {
+      const yields = headStart.leftMs(nowMs, undefined) > 0 || comparison.yields(header);
+      if (!yields && !link.mayBeLeading(header)) {
         election.wantToLead(nowMs);
         if (election.candidacy(nowMs) !== undefined) return undefined;
       }

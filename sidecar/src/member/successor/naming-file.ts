@@ -39,7 +39,7 @@ export class NamingFile implements NamingStore {
   readonly #path: string;
   readonly #bootId: string;
   readonly #mutex = new Mutex();
-  /** No valid file exists, so `remove` needs no disk, which may have failed by then. */
+  /** No readable file exists, so `remove` needs no disk, which may have failed by then. */
   #isAbsent = false;
 
   constructor(fs: FileSystem, folder: string, bootId: string) {
@@ -53,8 +53,9 @@ export class NamingFile implements NamingStore {
   read(): Promise<StoredNaming | undefined> {
     return this.#mutex.runExclusive(async () => {
       const file = await this.#readFile();
-      this.#isAbsent = file?.bootId !== this.#bootId;
-      if (this.#isAbsent) return undefined;
+      // A file of another boot must be removed too, because the volume may return to that machine.
+      this.#isAbsent = file === undefined;
+      if (file?.bootId !== this.#bootId) return undefined;
       return file?.place === (await this.#place()) ? file.naming : undefined;
     });
   }

@@ -231,7 +231,8 @@ export class PrimaryDialer {
     const pauseMs = this.#config.detectionMs * RESUME_PAUSE;
     while (this.current === primary && !primary.isOver) {
       if (primary.mayResume && !isWithholding()) await this.#resumeOnce(primary, hello, signal);
-      if (primary.isOver) return;
+      // Without a ping, a sealed connection gives no right to take over.
+      if (primary.isOver || (!primary.mayResume && primary.pingedMs === undefined)) return;
       const wake = { notify: this.#forgotten, since: this.#forgotten.count };
       await sleepOrNotified(clock, pauseMs, wake, signal);
     }

@@ -46,6 +46,8 @@ export interface StandbyPoolDeps {
   readonly successor: () => ConnectedStandby | undefined;
   /** Returns whether a grant may let this primary lead without the bucket, now or later. */
   readonly mayLeadByGrant: () => boolean;
+  /** Called with each `Hello` that resumes nothing, before the check of the caller. */
+  readonly onHello: (hello: Hello) => void;
   /** Called after each answer to a ping, each round of pings, and each closed connection. */
   readonly onChange: (standby?: ConnectedStandby) => void;
 }
@@ -187,6 +189,7 @@ export class StandbyPool {
     const hello = message?.type === "Hello" ? message.hello : undefined;
     if (hello?.cluster === cluster && hello.epoch === epoch) {
       if (hello.resumes !== undefined) return this.#resume(hello, connection);
+      this.#deps.onHello(hello);
       const caller = new ConnectedStandby(hello, connection, clock);
       void this.#checks.runExclusive(() => this.#admit(caller, connection, signal));
       return caller;

@@ -14,6 +14,10 @@ import { distanceOf, type SuccessorConfig } from "./successor-config.ts";
 import { problem, type SuccessorProblem, type SuccessorStatus } from "./successor-status.ts";
 import type { Tail } from "../tail/tail.ts";
 
+/**
+ * After a shared outage, the primary may need this much longer than a standby to reach the bucket.
+ */
+const STRANDED_MS_MAX = 30_000;
 /** How long a standby may take to answer, as a fraction of `failover.detection`. */
 const ANSWER_OF_DETECTION = 1 / 5;
 /**
@@ -23,7 +27,7 @@ const PAUSE_MAX = 20;
 
 export interface SuccessionDeps extends Omit<
   StandbyPoolDeps,
-  "onChange" | "mayBeCutOff" | "successor" | "mayLeadByGrant"
+  "onHello" | "onChange" | "mayBeCutOff" | "successor" | "mayLeadByGrant"
 > {
   /** The cluster's UID. */
   readonly cluster: string;
@@ -41,6 +45,8 @@ export interface SuccessionDeps extends Omit<
   readonly mayName: () => boolean;
   /** Called when `grant` has changed. The watchdog has the new deadline when this returns. */
   readonly onGrant: () => void;
+  /** Ends the term, so that the successor may take over. */
+  readonly giveWay: (reason: string) => void;
   /** Called with each error that is not passed on, so that a failed assertion ends the term. */
   readonly onError: (error: unknown) => void;
   readonly hooks?:
@@ -55,6 +61,8 @@ interface Named {
   state: "Naming" | "Named" | "Dropping";
   /** The standby's `grantedMs` before its newest message. */
   grantedMs: number;
+  /** Since when its tail is known to be in a process that has the bucket, but can't resume. */
+  restartedMs?: number | undefined;
 }
 
 /** Why a successor should be dropped. `isFailure`: its connection has closed, or it answers late. */
@@ -93,6 +101,7 @@ export class Succession {
       else if (standby?.hasLeft === true) standby.close("it has left");
       else if (standby?.isReady === false) standby.dismiss("it can't take over");
       this.#reportGrantAge();
+      this.#giveWayIfStranded();
       this.#changed.notify();
     };
     this.#pool = new StandbyPool(
@@ -100,6 +109,10 @@ export class Succession {
       {
         ...deps,
         onChange,
+        onHello: ({ tail }) => {
+          if (tail === undefined || tail !== this.#named?.successor.tails?.successor) return;
+          this.#named.restartedMs ??= deps.clock.monotonicMs();
+        },
         mayBeCutOff: () => deps.pieces.mayBeCutOff,
         successor: () => this.#named?.standby,
         mayLeadByGrant: () => this.#mayLeadByGrant,
@@ -294,6 +307,23 @@ export class Succession {
       if (why === undefined) await this.#changed.wait(signal);
       else await writer.append(heartbeat, signal);
       hasJustAppended = why !== undefined;
+    }
+  }
+
+  /**
+   * Ends the term if only the bucket could bring the successor back, and only the successor has it
+   * (rule 34 in docs/protocol.md). A standby sends `Hello` only after a successful PUT request.
+   * This primary can acknowledge nothing then, but its Lease and its answers to probes block a
+   * takeover.
+   */
+  #giveWayIfStranded(): void {
+    const { clock, pieces, giveWay } = this.#deps;
+    const named = this.#named;
+    if (named?.restartedMs === undefined) return;
+    if (named.standby.closedReason === undefined || !pieces.mayBeCutOff) {
+      named.restartedMs = undefined;
+    } else if (clock.monotonicMs() - named.restartedMs >= STRANDED_MS_MAX) {
+      giveWay(`it lacks the bucket, and its successor ${named.successor.member} can't resume`);
     }
   }
 

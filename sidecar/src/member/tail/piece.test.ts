@@ -38,6 +38,7 @@ test.each([
   ["all pieces that fit", [plain, open, plain, plain], 4],
   ["no acknowledged piece before an unfinished group", [plain, open, plain, open, open], 3],
   ["the start of a group by itself", [open, open], 2],
+  ["one checkpoint", [plain, plain].map((each) => ({ ...each, kind: "checkpoint" as const })), 1],
   ["one kind", [plain, { ...plain, kind: "checkpoint" as const }], 1],
   ["the pieces of 10 s", [at(0), at(10_000), at(10_001)], 2],
   ["no piece from before a jump of the clock", [at(60_000), at(0)], 1],

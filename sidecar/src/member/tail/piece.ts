@@ -145,6 +145,9 @@ export function piecesOfNextEntry(
     const fits = cost <= bodyBytes && databases.size <= DATABASES_MAX && spanMs <= SPAN_MS_MAX;
     if (taken.length > 0 && (!fits || piece.kind !== first.kind)) break;
     taken.push(piece);
+    // The next checkpoint may create a file or a database again. Readers tell it from the old one
+    // only by its slot.
+    if (piece.kind === "checkpoint" && !piece.more) break;
   }
 
   // An entry that ends inside a group takes effect only with that group, which may never end. So it

@@ -14,6 +14,7 @@ interface TermOfSuccession {
   readonly writer: EpochWriter;
   readonly claim: Position;
   endIfAssertionFailed(error: unknown): void;
+  lose(reason: string, cause: unknown): void;
 }
 
 /**
@@ -43,6 +44,7 @@ export function makeSuccession(
       replication.standbyAnswers.takeProof(claim.slot, connection, signal),
     isProtected: () => deps.hooks?.protectsWrites?.() === true,
     onError: (error) => term.endIfAssertionFailed(error),
+    giveWay: (reason) => term.lose(reason, writer.lastError),
     onGrant: () => election.updateDeadlines(),
   });
 }

@@ -2,6 +2,7 @@
 import { Document, isMap, isScalar, isSeq } from "yaml";
 import wrapAnsi from "wrap-ansi";
 import { GROUP, VERSION } from "../../../../api/src/group.ts";
+import { DEFAULTS } from "../../../../api/src/settings.ts";
 import { itemsOf, fieldsOf, isObject } from "../../base/text/json.ts";
 import { isLoopback } from "../../runtime/config/address.ts";
 import { configSchema } from "../../runtime/config/config-schema.ts";
@@ -44,7 +45,7 @@ export interface Proposal {
 function settingsOf(proposal: Proposal): Settings {
   const { given, observation, recommendation, proxies } = proposal;
   const unproxied = [...itemsOf(given["unproxied"]), ...proposal.unproxied];
-  const { health, exclude } = given;
+  const { health, exclude, barrier } = given;
   const hasCheck = isObject(health) && ["exec", "http", "tcp"].some((key) => key in health);
   const excluded: unknown[] = [
     ...itemsOf(exclude),
@@ -58,7 +59,7 @@ function settingsOf(proposal: Proposal): Settings {
     durability: recommendation.durability,
     ...(proxies.length > 0 && { proxy: proxies }),
     ...(unproxied.length > 0 && { unproxied }),
-    barrier: configSchema.shape.barrier.parse(given["barrier"]),
+    barrier: { waitFor: DEFAULTS.barrier.waitFor, ...(isObject(barrier) && barrier) },
     restoreInPlace: configSchema.shape.restoreInPlace.parse(given["restoreInPlace"]),
     ...(excluded.length > 0 && { exclude: excluded }),
     ...(databases.length > 0 && { databases }),
