@@ -423,6 +423,7 @@ test("a primary closes the connections of a later standby, and says why once", a
     successor: () => undefined,
     mayLeadByGrant: () => false,
     onChange: () => undefined,
+    onHello: () => undefined,
   };
   const running = new StandbyPool({ cluster: "", epoch: 1, detectionMs: 1000 }, deps).run(
     stop.signal,
