@@ -111,21 +111,21 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     return { member: await startPrimary("beta"), rows: 3, codes: [0] };
   }
 
-  /** The bucket is unreachable for longer than the lease, so the master has been stopped. */
-  async function fenced(): ReturnType<HoldInRole> {
+  /** The bucket is unreachable for longer than the lease, so the master is paused. */
+  async function paused(): ReturnType<HoldInRole> {
     const member = make("beta", "proxied");
     member.startKeyValueMaster();
     await member.untilRole("Primary");
     const master = await member.masterUrl();
     for (let row = 0; row < 3; row++) await put(master, `row${row}`, "v");
     await proxy.set({ kind: "reset" });
-    await member.untilLogs(/Primary -> Fencing/);
+    await member.untilLogs(/The master has been paused/);
     // 8: the bucket lacks the last writes. The next start ships them.
     return { member, rows: 3, codes: [0, 8] };
   }
 
   const roles: readonly (readonly [string, HoldInRole])[] = [
-    ["is fencing", fenced],
+    ["has paused its master", paused],
     ["waits for its bucket", starting],
     ["is syncing", syncing],
     ["is a standby", standby],
