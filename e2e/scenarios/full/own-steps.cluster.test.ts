@@ -15,6 +15,8 @@ import { setUpTestBed } from "../test-bed.ts";
 
 /** The operator would have acted by then. */
 const WATCH_MS = 45_000;
+/** A successor would have replaced a primary that alone lacks the bucket by then. */
+const SUCCESSOR_WATCH_MS = 90_000;
 const GOAL = { goalMs: 90_000 };
 /** Replicated files say on which pod alone the master starts, and how long it works before. */
 const masterModule = `
@@ -81,14 +83,15 @@ async function switchOver(): Promise<void> {
   await meta.untilOtherPrimary(primary);
 }
 
-scenario("the primary is replaced only if a standby's puts succeed", async () => {
+/** Checks that the primary stays while all puts fail, and is replaced if only its own do. */
+async function expectReplacedOnlyIfAlone(what: string, watchMs: number): Promise<void> {
   const before = await meta.pods();
   const { name, node } = await meta.primaryAndNode();
   const refuse = async (client: ServiceClient): Promise<void> => {
     for (const code of [403, 503]) {
       await meta.untilCondition("AcknowledgedWritesDurable", "True AsExpected");
       refusal = code;
-      await sleep(WATCH_MS);
+      await sleep(watchMs);
       const message = await meta.message("BucketReachable").finally(() => (refusal = undefined));
       expect(await meta.pods()).toEqual(before);
       expect(message).not.toContain("kubectl delete pod");
@@ -100,8 +103,28 @@ scenario("the primary is replaced only if a standby's puts succeed", async () =>
       await client.untilAcknowledged();
     });
   };
-  await whileServing(meta, "puts of all refused twice, then of the primary", refuse, GOAL);
+  await whileServing(meta, `${what}: puts of all refused twice, then of the primary`, refuse, GOAL);
+}
+
+scenario("the successor replaces the primary only if its own puts succeed", async () => {
+  await meta.untilSuccessor();
+  await expectReplacedOnlyIfAlone("with tails", SUCCESSOR_WATCH_MS);
+  await meta.untilStable(2);
+  expect((await status()).replacement).toBeUndefined();
 });
+
+scenario(
+  "the operator replaces a primary without tails only if a standby's puts succeed",
+  async () => {
+    await meta.apply({ barrier: { waitFor: "Bucket" } });
+    await meta.untilStable(2);
+    await expectReplacedOnlyIfAlone("without tails", WATCH_MS);
+    await meta.untilStable(2);
+    expect((await status()).replacement).toMatchObject({ symptom: "NoBucket" });
+    await meta.apply({ barrier: { waitFor: "Standby" } });
+    await meta.untilStable(2);
+  },
+);
 
 scenario("a primary that only the operator on its node reaches is replaced", async () => {
   await meta.untilStable(2);
