@@ -158,10 +158,12 @@ describe("a secondary instance on a standby", () => {
         walsOf(old).some((wal) => readFileSync(wal).includes("never durable"));
       await until("the row is in the WAL", hasRow, { details: () => old.member.output });
       const watches = [watch(old, "row"), watch(next, "row")];
-      expect(await writing).not.toBe(200);
-      await old.member.untilLogs("the disk is ahead");
+      await old.member.untilProblem("Master", "MasterPaused", /paused since/);
+      // A pause doesn't end the term, but the end of the sidecar does.
       await old.member.end();
+      expect(await writing).not.toBe(200);
       old.member.startSidecar();
+      await old.member.untilLogs("the disk is ahead");
       await old.member.untilRole("Standby");
       // Several intervals in which the master asks for its role.
       await sleep(500);

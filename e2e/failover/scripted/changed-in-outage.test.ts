@@ -11,11 +11,14 @@ import { until } from "../../tools/wait.ts";
 import { ScriptedMember } from "./scripted-member.ts";
 
 // The rule: only a cut that the bucket has stored changes the set of databases. With the default
-// settings, a change in an outage that ends the term costs no acknowledged row.
+// settings, a change in an outage costs no acknowledged row, even if the term ends in that outage.
 
 jest.setTimeout(180_000);
 
 const cluster = new TestCluster();
+
+/** Each of these writes waits for a second. Meanwhile a master without a successor is paused. */
+const LATER_WRITES = 7;
 
 /** The steps of the master. `../saved` is a copy of its database from before the first row. */
 const changes = {
@@ -48,7 +51,7 @@ async function start(count: number) {
   return { members, proxy };
 }
 
-describeStore("versitygw", "in a bucket outage that ends the term", () => {
+describeStore("versitygw", "in a bucket outage in which the primary's sidecar is killed", () => {
   test.each(variants(cells.slice(0, 1), cells.slice(1)))(
     "no acknowledged row is lost if the master $what its database ($members members)",
     async ({ members: count, steps }) => {
@@ -71,12 +74,13 @@ describeStore("versitygw", "in a bucket outage that ends the term", () => {
       // The tails take this row, unless an entry that they can't pass is already on its way.
       await write("in-tails");
       const change = fetch(`${url}/run/${steps}`).catch(() => undefined);
-      await until("the term ends", async () => {
-        await write(`after-${acknowledged.length}`);
-        return (await primary.status())?.["role"] !== "Primary";
-      });
+      for (let row = 0; row < LATER_WRITES; row++) await write(`after-${row}`);
+      // The outage alone doesn't end the term.
+      expect(await primary.status()).toMatchObject({ role: "Primary", epoch: 1 });
+      await primary.end();
       expect((await change)?.ok).not.toBe(true);
 
+      primary.start(...primary.command("open:db"));
       await proxy.set({ kind: "none" });
       const rows = await until(
         "a master serves again",
