@@ -200,7 +200,9 @@ describe("a store that becomes unsafe", () => {
       await beta.untilProblem("Follow", "BucketUnsafe", /versioning/);
       expect(beta.output).not.toMatch(/Claimed epoch|Released epoch/);
       alpha.signal("SIGCONT");
-      await alpha.untilProblem("Master", "MasterPaused", /paused since/);
+      await alpha.untilProblem("Log", "BucketUnsafe", /versioning/);
+      // With tails, the primary leads by its successor's answers.
+      if (waitFor === "Bucket") await alpha.untilProblem("Master", "MasterPaused", /paused since/);
       await alpha.untilStatusShows(/no longer safe to use/);
 
       store.flaw = "none";
