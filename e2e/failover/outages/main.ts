@@ -20,10 +20,12 @@ import { until } from "../../tools/wait.ts";
 import { ownFileSystem } from "../tails/machine-volume.ts";
 import { runInNamespaces } from "../tails/namespaces.ts";
 import { rowServers, type RowClient, type RowServer } from "../tails/row-servers.ts";
-import { outageFaults, type Machine } from "./outage-faults.ts";
+import { CUT_OFF, outageFaults, type Machine } from "./outage-faults.ts";
 
 /** Far more than the goal of 20 s, which a busy machine may miss. The times are printed. */
 const RETURN_MS_MAX = 60_000;
+/** How long a successor leaves a primary in place that alone lacks the bucket. */
+const CUT_OFF_MS = 60_000;
 /** The status must agree with a client that has had no answer for so long. */
 const STATUS_MS = 15_000;
 const CALL_MS_MAX = 1000;
@@ -89,7 +91,9 @@ async function tryFault(name: string, machines: Machine[], server: RowServer): P
   const connect = ({ member, port }: Machine): RowClient => server.connect(member, port);
   const writing = machines.map((machine) => client.keepWriting(() => connect(machine)));
   const isReady = async (): Promise<boolean> =>
-    client.acknowledged.length > 10 && (await statusOf(beta))?.canTakeOver === true;
+    client.acknowledged.length > 10 &&
+    (await statusOf(beta))?.canTakeOver === true &&
+    (await statusOf(alpha))?.successor?.member === "beta";
   await until("the cluster serves", isReady, wait);
   client.longestPauseMs = 0;
   const faultMs = performance.now();
@@ -106,7 +110,8 @@ async function tryFault(name: string, machines: Machine[], server: RowServer): P
     }
     return undefined;
   };
-  const serving = await until("another master serves", findNew, wait);
+  const timeoutMs = RETURN_MS_MAX + (name === CUT_OFF ? CUT_OFF_MS : 0);
+  const serving = await until("another master serves", findNew, { ...wait, timeoutMs });
   const tookMs = performance.now() - faultMs;
   client.isWriting = false;
   await Promise.all(writing);
@@ -117,6 +122,9 @@ async function tryFault(name: string, machines: Machine[], server: RowServer): P
   if (lost.length > 0) throw new Error(`Acknowledged rows are lost: ${lost.join()}`);
   const [took, pause] = [tookMs, client.longestPauseMs].map((ms) => (ms / 1000).toFixed(1));
   console.log(`${name}: ${serving.member.name} serves after ${took} s, longest pause ${pause} s`);
+  if (name === CUT_OFF && client.longestPauseMs >= CUT_OFF_MS / 2) {
+    throw new Error(`The primary has not served without the bucket.\n${details()}`);
+  }
   await repair?.();
   const pids = machines.flatMap(({ member }) => processTree(member.pid));
   for (const { member } of machines) killTree(member.pid);

@@ -48,6 +48,9 @@ async function rejectWrites({ member }: Machine, files: RegExp, ms: number): Pro
   await run("chattr", ["-i", ...paths]);
 }
 
+/** The primary serves through this fault, until its successor replaces it after a minute. */
+export const CUT_OFF = "the bucket doesn't answer";
+
 export const outageFaults: Readonly<Record<string, Fault>> = {
   "the master is frozen": async (machine) => signalMaster(machine, "SIGSTOP"),
   "a switchover follows a freeze": async (machine) => {
@@ -76,7 +79,7 @@ export const outageFaults: Readonly<Record<string, Fault>> = {
     await run("fsfreeze", ["--freeze", member.data]);
     return () => run("fsfreeze", ["--unfreeze", member.data]);
   },
-  "the bucket doesn't answer": async ({ proxy }) => {
+  [CUT_OFF]: async ({ proxy }) => {
     await proxy.set({ kind: "stall" });
     return () => proxy.set({ kind: "none" });
   },
