@@ -109,12 +109,14 @@ export class SoakCluster {
   async #observe(member: BenchMember): Promise<Observation | undefined> {
     const status = await member.status();
     if (status === undefined) return undefined;
-    if (status.role !== "Primary") return { status, grantAge: 0, row: 0 };
+    if (status.role !== "Primary") return { status, grantAge: 0, pauses: 0, row: 0 };
     const metrics = await textOf(`${member.sidecarUrl}/metrics`);
     const [, greatest = 0] = /^metamaster_grant_age_max_seconds\S* (\S+)/m.exec(metrics) ?? [];
+    const [, pauses = 0] = /^metamaster_master_pauses_total\S* (\S+)/m.exec(metrics) ?? [];
     return {
       status,
       grantAge: Math.max(Number(greatest), status.successor?.grantAgeSeconds ?? 0),
+      pauses: Number(pauses),
       row: Number(await textOf(this.#parts.get(member)?.healthUrl ?? "")),
     };
   }

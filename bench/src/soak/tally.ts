@@ -6,18 +6,20 @@ export interface Observation {
   readonly status: StatusDocument;
   /** The greatest age of a grant in the last minute or two, in seconds. */
   readonly grantAge: number;
+  /** How often this process has paused its master. Only a primary is asked. */
+  readonly pauses: number;
   /** The last row that its master has acknowledged. */
   readonly row: number;
 }
 
-type Counter = "lost" | "drops" | "restarts";
+type Counter = "lost" | "pauses" | "drops" | "restarts";
 
 /** The results of one run so far. Everything counts from the first observation. */
 export class Tally {
   readonly #startedMs = performance.now();
   /** By process or by term, because each one counts from 0. */
   readonly #seen = new Map<string, number>();
-  readonly #totals: Record<Counter, number> = { lost: 0, drops: 0, restarts: 0 };
+  readonly #totals: Record<Counter, number> = { lost: 0, pauses: 0, drops: 0, restarts: 0 };
   #epoch: { first: number; last: number } | undefined;
   #row: { first: number; last: number } | undefined;
   #grantAge = 0;
@@ -37,15 +39,17 @@ export class Tally {
 
   /** A run that wrote nothing, or mostly had no successor, has shown nothing. */
   get verdict(): "passed" | "FAILED" | "INCONCLUSIVE" {
-    if (this.failovers + this.#totals.lost + this.#totals.restarts > 0) return "FAILED";
+    const { lost, pauses, restarts } = this.#totals;
+    if (this.failovers + lost + pauses + restarts > 0) return "FAILED";
     const hasEvidence = this.kills > 0 || 2 * this.#checksWithSuccessor > this.#checks;
     return hasEvidence && this.#rows > 0 ? "passed" : "INCONCLUSIVE";
   }
 
   add(observations: readonly Observation[]): void {
-    for (const { status, grantAge, row } of observations) {
+    for (const { status, grantAge, pauses, row } of observations) {
       const { pid, epoch } = status;
       this.#count("lost", pid, status.fencedTotal);
+      this.#count("pauses", pid, pauses);
       this.#count("restarts", pid, status.masterRestarts);
       this.#count("drops", epoch, status.successor?.drops ?? 0);
       this.#epoch = widened(this.#epoch, epoch);
@@ -62,10 +66,10 @@ export class Tally {
 
   /** One line, with the greatest age of a grant since the previous one. */
   progress(): string {
-    const { lost, drops } = this.#totals;
+    const { lost, pauses, drops } = this.#totals;
     const ageMs = Math.round(this.#recentGrantAge * 1000);
     this.#recentGrantAge = 0;
-    return `${new Date().toISOString()} load ${loadavg()[0]}, ${this.failovers} failovers, ${lost} lost leaderships, ${drops} drops, ${this.kills} kills, grants up to ${ageMs} ms old, ${this.#rows} rows`;
+    return `${new Date().toISOString()} load ${loadavg()[0]}, ${this.failovers} failovers, ${lost} lost leaderships, ${pauses} pauses, ${drops} drops, ${this.kills} kills, grants up to ${ageMs} ms old, ${this.#rows} rows`;
   }
 
   get report(): Record<string, string | number> {
@@ -77,6 +81,7 @@ export class Tally {
       "killed standbys": this.kills,
       "needless failovers": this.failovers,
       "lost leaderships": this.#totals.lost,
+      "pauses of the master": this.#totals.pauses,
       "restarts of the master": this.#totals.restarts,
       "dropped successors": this.#totals.drops,
       "checks with a successor": `${this.#checksWithSuccessor} of ${this.#checks}`,
