@@ -79,7 +79,8 @@ const situations: readonly Situation[] = [
     name: "paused",
     description: "after a pause of the sidecar",
     ratioMin: 0.9,
-    config: ["failover:", "  leaseDuration: 60s"],
+    // The master must write for 30 s, and may be paused a third of the lease after the freeze.
+    config: ["failover:", "  leaseDuration: 90s"],
     ship: shipAfterPause,
   },
   // Here all WAL is checked before the first put.
