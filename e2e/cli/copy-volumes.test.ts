@@ -245,7 +245,7 @@ describe("an obstacle gives a clear error, and no data on either side changes", 
     ["a file added to a copy", "echo x > new/notes", "TargetNotEmpty", /contains notes/, "copied"],
     ["a changed copy", "echo x >> new/meta/db/CURRENT", "TargetNotEmpty", /CURRENT was/, "copied"],
     ["a member's state", "touch new/.metamaster/state.json", "TargetNotEmpty", /member/, "copied"],
-    ["a member's tail", "touch new/.metamaster/tail", "TargetNotEmpty", /member/, "copied"],
+    ["a member's tail", "mkdir new/.metamaster/tail-files", "TargetNotEmpty", /member/, "copied"],
   ] as const;
   const cases = obstacles.flatMap(([what, make, code, message, before]) => {
     const check = { what, make, code, message, before, flags: ["--check"] };
