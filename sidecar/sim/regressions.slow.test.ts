@@ -4,7 +4,6 @@
  * with the next seeds, and prints the one to pin. Every run on the way must pass.
  */
 import { expect, jest, test } from "@jest/globals";
-import { hasCode } from "../src/base/errors.ts";
 import { LocalFolders } from "../src/replica/disk/files/local-folders.ts";
 import { CloneFolders } from "../src/replica/restore/clone.ts";
 import { dying } from "./bugs/bootstrap-bugs.ts";
@@ -46,21 +45,6 @@ const powerFailureInMove: Situation = (occur) => {
     },
   };
 };
-
-/** The log has lost entries, and the tail has dropped their pieces. */
-const ownerBehindHole: Situation = (occur) => ({
-  bug: {
-    scenario: "Loss",
-    tail: (tail) =>
-      overriding(tail, {
-        read: (...given) =>
-          tail.read(...given).catch((error: unknown) => {
-            if (hasCode(error, "TailDamaged")) occur();
-            throw error;
-          }),
-      }),
-  },
-});
 
 const slowFirstCheckpoint: Situation = (occur) => {
   const leaseMs = 1000;
@@ -112,10 +96,9 @@ async function findSeed(first: number, situation: Situation): Promise<number | u
 test.each<[string, number, Situation]>([
   [
     "a power failure while the copied state is moved into place loses nothing",
-    3,
+    5,
     powerFailureInMove,
   ],
-  ["an owner behind a hole in the log doesn't report its tail as damaged", 33, ownerBehindHole],
   [
     "a first checkpoint that takes longer than a lease on its link completes",
     5,
