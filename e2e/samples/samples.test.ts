@@ -21,6 +21,14 @@ async function expectServed(member: MemberProcess, { rows, files }: Content): Pr
   }
 }
 
+/** Backups after version 0.4 say where their cluster was, and the test has moved it. */
+async function continueFromNewest(member: MemberProcess): Promise<string[]> {
+  const { backups } = JSON.parse(await outputOf(member, "backup", "list", "-o", "json")) as {
+    backups: { id: string }[];
+  };
+  return ["--continue-from", backups.at(-1)!.id];
+}
+
 describe.each(releases())("what %s wrote", (release) => {
   const sample = sampleOf(release);
 
@@ -57,7 +65,8 @@ describe.each(releases())("what %s wrote", (release) => {
       await put(await member.masterUrl(), "today", "1");
       const puts = (await linesAfter(member, cursor)).filter(({ op }) => op === "put");
       expect(puts.map(({ key = "" }) => atob(key))).toEqual([...afterCursor, "today"]);
-      await outputOf(member, "backup", "create");
+      const options = /^0\.[1-4]\./.test(release) ? [] : await continueFromNewest(member);
+      await outputOf(member, "backup", "create", ...options);
       await outputOf(member, "backup", "verify");
     });
 
