@@ -13,6 +13,7 @@ const TAKEOVER_MS = 250;
 
 const QUARANTINE = new LocalFolders(dataDirectory).quarantine;
 const HALT_FILE = `${new LocalFolders(dataDirectory).root}/halted.json`;
+const NAMING_FILE = `${new LocalFolders(dataDirectory).root}/naming.json`;
 
 interface Stage {
   readonly context: ScenarioContext;
@@ -201,7 +202,7 @@ function hasKept({ disk }: Machine): boolean {
 
 /**
  * One owner of a tail is lost, and the other can't follow the log. A third member must continue
- * with all rows before anyone repairs that owner.
+ * with all rows before anyone repairs that owner, unless that owner can't seal.
  */
 async function failingOwner(stage: Stage): Promise<void> {
   const { context, cluster, plan, random } = stage;
@@ -231,9 +232,23 @@ async function failingOwner(stage: Stage): Promise<void> {
   }
   if (fault !== "Halted") failing.disk.fault = fault === "ReadOnly" ? fault : "Full";
 
+  if (fault === "ReadOnly" && failing.disk.exists(NAMING_FILE)) {
+    await waitsForRepair(stage, failing);
+  }
   await acknowledges(stage);
   failing.disk.fault = undefined;
   if (fault === "Halted") failing.member?.resume("LocalUnusable");
+}
+
+/** A successor that can't delete its stored naming must not release: its next process could grant. */
+async function waitsForRepair(stage: Stage, { disk }: Machine): Promise<void> {
+  const { cluster, context } = stage;
+  const { epoch } = cluster.logChecker;
+  await pass(stage, 20 * context.profile.leaseMs);
+  if (cluster.logChecker.epoch !== epoch) {
+    throw new Violation("ReleaseNeedsSeal", `its naming is still stored: ${cluster.describe()}`);
+  }
+  disk.fault = undefined;
 }
 
 /** The entry that names the successor is late, or its answer is. Then the two are cut apart. */
