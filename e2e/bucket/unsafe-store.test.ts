@@ -209,7 +209,9 @@ describe("a store that becomes unsafe", () => {
       expect(await listKeys(await (await cluster.leadingPrimary()).masterUrl())).toContain(
         "before",
       );
-      expect(store.overwritten).toEqual(FENCE_KEYS);
+      // A successor repeats its test PUT request, with a key that only its own process uses.
+      const others = [...store.overwritten].filter((key) => !/\/standbys\/\d+\/_\w{32}$/.test(key));
+      expect(new Set(others)).toEqual(FENCE_KEYS);
       expect(await beta.cli("verify")).toMatchObject({
         code: 0,
         err: expect.not.stringContaining("probe/"),

@@ -18,7 +18,8 @@ test.each([
   ["after", 1],
 ])("an owner that finds a hole %s it reads its tail reports no damage", async (_, readsBefore) => {
   world = new World(15_000);
-  const [a, b] = [world.machine("a"), world.machine("b")];
+  const a = world.machine("a");
+  const b = world.machine("b");
   const read = jest.spyOn(FileTail.prototype, "read");
   let holes = 0;
   const findEnd = async () => {
