@@ -31,7 +31,9 @@ export async function runHangingScenario(context: ScenarioContext): Promise<void
       throw new Violation("HealthyPrimaryLeads", `${before.name} lost epoch ${epoch}`);
     }
     before.crash();
-    await context.until("another member leads", failoverMs(profile.leaseMs), () =>
+    // A primary may lead by its successor's last grant, even if that lasts longer than the lease.
+    const waitMs = Math.max(profile.leaseMs, profile.successor?.detectionMs ?? 0);
+    await context.until("another member leads", failoverMs(waitMs), () =>
       cluster.primaries.some((machine) => machine !== before),
     );
     before.start();
