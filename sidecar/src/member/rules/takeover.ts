@@ -69,8 +69,9 @@ export function whyNotCandidate(facts: CandidateFacts): Error | undefined {
 
 /**
  * Returns why this standby should not be the successor, or undefined if it should. Unlike
- * `whyNotCandidate`, it doesn't count an outage that the primary probably shares: that of the API
- * server, and that of the bucket until `cutOffAgoMs` ago, when the primary last reported one.
+ * `whyNotCandidate`, it ignores outages that the primary probably shares. So an unreachable API
+ * server doesn't count. An unread log counts only since the primary last reported that it lacks the
+ * bucket, which was `cutOffAgoMs` ago.
  */
 export function whyNotSuccessor(facts: CandidateFacts, cutOffAgoMs: number): Error | undefined {
   const { electionError, unreadMs } = facts;

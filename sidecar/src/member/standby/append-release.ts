@@ -96,8 +96,8 @@ export async function appendRelease(
 }
 
 /**
- * Seals this member's tail and, if it `isOwner` of a listed one, yields the entries that the log
- * lacks. Returns why no release may follow them, or undefined if it may.
+ * Seals this member's tail. If the log lists that tail (`isOwner`), this then yields the entries
+ * that the log lacks. Returns why no release may follow them, or undefined if it may.
  */
 async function* sealAndRead(
   { config, deps, link }: ReleaseDeps,

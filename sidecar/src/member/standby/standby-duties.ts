@@ -266,8 +266,8 @@ export class StandbyDuties {
   }
 
   /**
-   * Cancels the timers. The connection to the primary stays, but asks for another successor from
-   * now on.
+   * Cancels the timers. The connection to the primary stays open, but this member's grants now say
+   * that it can't take over, so that the primary looks for another successor.
    */
   end(): void {
     this.#link.host = undefined;
