@@ -9,7 +9,7 @@ SEEDS ?= 10000
 NPM_INSTALL = METAMASTER_DEPS_ONLY=true npm install --include=dev --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all deps demo dev cluster test test-system test-store test-kind unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint format samples docs install.yaml native \
+.PHONY: help help-all deps demo dev cluster test test-system test-store test-kind unit integration sim damage faults outages long-outage kube e2e e2e-full all-tests bench soak scale models lint format samples docs install.yaml native \
   recording screenshot site site-dev system-notice install build test-tools release kube-programs clean
 
 # A target checks the machine before it builds.
@@ -90,6 +90,9 @@ faults: test-tools ### lose machines under MariaDB and Kvrocks with `waitFor: St
 
 outages: test-tools ### freeze Kvrocks, and fill, break and freeze its disk (root, micromamba; ARGS="--only=hangs")
 	@node e2e/failover/outages/main.ts $(ARGS)
+
+long-outage: test-tools ### take the bucket from MariaDB and Kvrocks, and check a restored copy (root, micromamba; MINUTES=30 each)
+	@for server in mariadb kvrocks; do node e2e/failover/outages/long-outage.ts --server $$server --minutes $(or $(MINUTES),30) || exit; done
 
 kube: test-tools ### the tests with a real Kubernetes API server (Go; ten minutes the first time)
 	@node dist/e2e/cluster/main.js kube

@@ -17,6 +17,8 @@ export interface RowClient {
   readonly write: (row: number) => Promise<boolean>;
   /** Undefined: the server has not answered. */
   readonly rowsFrom: (first: number) => Promise<readonly number[] | undefined>;
+  /** Makes RocksDB flush its memtables and compact its tables. True: the server has agreed. */
+  readonly rewriteTables: () => Promise<boolean>;
   readonly end: () => void;
 }
 
@@ -54,6 +56,11 @@ async function mariadb(): Promise<RowServer> {
         },
         rowsFrom: async (first) =>
           (await sql.query(`SELECT text FROM meta.t WHERE id >= ${first}`))?.flatMap(rowsIn),
+        rewriteTables: async () => {
+          const flush = "SET GLOBAL rocksdb_force_flush_memtable_now = 1";
+          const compact = "SET GLOBAL rocksdb_compact_cf = 'default'";
+          return (await sql.query(`${flush}; ${compact}`)) !== undefined;
+        },
         end: () => void sql.end(),
       };
     },
@@ -95,6 +102,10 @@ function redisClient(port: number): RowClient {
         rows.push(...rowsIn(text));
       }
       return rows.length === count ? rows : undefined;
+    },
+    rewriteTables: async () => {
+      socket.write("FLUSHMEMTABLE\r\nCOMPACT\r\n");
+      return (await line()) === "+OK" && (await line()) === "+OK";
     },
     end: () => void socket.destroy(),
   };
