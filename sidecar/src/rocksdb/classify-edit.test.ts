@@ -199,3 +199,12 @@ test.each([
     expect(dependent.map(([kind]) => kind)).toEqual(waits);
   },
 );
+
+test.each([
+  ["__system__", "Rdb_compact_filter_factory", false],
+  ["__system__", "Declared", true],
+  ["default", "Rdb_compact_filter_factory", true],
+])("beside a merge operator in %s, the filter %s affects merges: %s", (family, name, affects) => {
+  const options = { name: family, filters: [{ name, isFactory: true }], hasMergeOperator: true };
+  expect(filterEffectOf(options, ["Declared"]).affectsMerges).toBe(affects);
+});

@@ -100,7 +100,7 @@ export function removesTables({ addedTables, deletedTables }: VersionEdit): bool
 
 /** Returns a reason if the edit is a compaction whose filter can change the result of a merge. */
 function filtersMerges(edit: VersionEdit, context: ClassifyContext): string | undefined {
-  if (effectOn(edit, context)?.hasMergeOperator !== true || !removesTables(edit)) return undefined;
+  if (effectOn(edit, context)?.affectsMerges !== true || !removesTables(edit)) return undefined;
   return "a compaction filter may have changed rows that a merge builds on";
 }
 

@@ -6,6 +6,8 @@
  */
 import type { FilteredFamily } from "./options-file.ts";
 
+const MYROCKS_FILTER = "Rdb_compact_filter_factory";
+
 /** The filters that remove only what reads already hide, by their names in the OPTIONS file. */
 const HARMLESS_FILTERS: readonly string[] = [
   // Kvrocks (src/storage/compact_filter.cc): expired keys, the parts and index entries of keys that
@@ -18,7 +20,7 @@ const HARMLESS_FILTERS: readonly string[] = [
   "PropagateFilterFactory",
   // MyRocks (storage/rocksdb/rdb_compact_filter.h): the rows of dropped indexes, and expired rows,
   // which reads skip by default (`rocksdb_enable_ttl_read_filtering`).
-  "Rdb_compact_filter_factory",
+  MYROCKS_FILTER,
 ];
 
 /** How the filters of a column family affect which of its edits are dependent. */
@@ -26,7 +28,7 @@ export interface FilterEffect {
   /** The filters whose removals a client could notice. */
   readonly visible: readonly string[];
   /** A later merge may build on a row that a filter has removed, even if that filter is harmless. */
-  readonly hasMergeOperator: boolean;
+  readonly affectsMerges: boolean;
   /** One of `visible` comes from a factory, which may also apply it in a flush. */
   readonly mayFilterFlushes: boolean;
 }
@@ -38,7 +40,16 @@ export function filterEffectOf(family: FilteredFamily, declared: readonly string
   );
   return {
     visible: visible.map(({ name }) => name),
-    hasMergeOperator: family.hasMergeOperator,
+    affectsMerges: family.hasMergeOperator && !isMyRocksDictionary(family),
     mayFilterFlushes: visible.some(({ isFactory }) => isFactory),
   };
+}
+
+/**
+ * Returns whether this is the column family in which MyRocks keeps its dictionary. It has a merge
+ * operator, but the filter removes nothing there: no index may be stored in it (ha_rocksdb.cc,
+ * `create_cfs`), and its rows never expire (rdb_compact_filter.h, `get_ttl_duration_and_offset`).
+ */
+function isMyRocksDictionary({ name, filters }: FilteredFamily): boolean {
+  return name === "__system__" && filters.every((filter) => filter.name === MYROCKS_FILTER);
 }

@@ -109,7 +109,7 @@ export class AwaitedFiles {
       `${what} Until then barriers wait, and a failover loses the writes that had none.`,
       {
         hint: this.#tableSizes.has(file.path)
-          ? "The master has made a change that needs its new tables, such as an ingestion or a new column family. Make the bucket available again."
+          ? "The master has made a change that needs its new tables, such as an ingestion, a new column family or a compaction with a filter. Make the bucket available again."
           : "If a failover doesn't need the file, add it to `exclude`, or create it outside the data directory.",
       },
     );
