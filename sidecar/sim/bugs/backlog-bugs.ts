@@ -1,12 +1,13 @@
 import { BucketStandbyAnswers } from "../../src/log/standby-answers.ts";
 import type { Grant } from "../../src/member/election/deadlines.ts";
-import { CutOffWatch } from "../../src/member/standby/cut-off-watch.ts";
+import { CutOffWatch } from "../../src/member/successor/cut-off-watch.ts";
 import { TailComparison } from "../../src/member/standby/tail-comparison.ts";
 import { BacklogLimit } from "../../src/member/successor/backlog-limit.ts";
 import { ConnectedPrimary } from "../../src/member/successor/connected-primary.ts";
 import { PrimaryLink } from "../../src/member/successor/primary-link.ts";
-import { EpochWriter } from "../../src/member/term/epoch-writer.ts";
-import type { Appended } from "../../src/log/log-types.ts";
+import { StandbyPool } from "../../src/member/successor/standby-pool.ts";
+import { Term } from "../../src/member/term/term.ts";
+import { PieceQueue } from "../../src/member/successor/piece-queue.ts";
 import { overriding, patched, patchedGetter } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 
@@ -28,12 +29,11 @@ function neverResume(): PlantedBug {
 function dropWithoutBucket(): PlantedBug {
   return inCell(["SuccessorFreezes"], () =>
     patched(
-      EpochWriter.prototype,
-      "append",
+      PieceQueue.prototype,
+      "appendAnything",
       (append) =>
-        function (this: EpochWriter, draft, signal) {
-          const isSkipped = draft.kind === "heartbeat" && this.pieces?.isBehind === true;
-          return isSkipped ? Promise.resolve({} as Appended) : append.call(this, draft, signal);
+        function (this: PieceQueue, ...given) {
+          return this.isBehind ? Promise.resolve() : append.apply(this, given);
         },
     ),
   );
@@ -92,6 +92,26 @@ function keepCutOffPrimary(): PlantedBug {
   );
 }
 
+/** The primary never says that its clients wait, so a successor that is unfit leaves it in place. */
+function keepBlockedPrimary(): PlantedBug {
+  return inCell(["SuccessorHasNoMaster"], () =>
+    patchedGetter(Term.prototype, "isBarrierSlow", () => false),
+  );
+}
+
+function leadBesideOldStandby(): PlantedBug {
+  return inCell(["ThirdIsOld"], () =>
+    patched(StandbyPool.prototype, "hadOldStandbySince", () => () => false),
+  );
+}
+
+/** A primary that lacks the bucket never learns that its successor has rebooted. */
+function waitForRebootedSuccessor(): PlantedBug {
+  return inCell(["RebootedSuccessorSeesBucket"], () =>
+    patched(Term.prototype, "lose", () => () => undefined),
+  );
+}
+
 /** `shorter-tail-goes` */
 function ignoreLongerTail(): PlantedBug {
   return inCell(["PrimaryIsOlderCopy"], () =>
@@ -108,5 +128,8 @@ export const backlogBugs: Readonly<Record<string, () => PlantedBug>> = {
   releaseWhileGranting,
   neverProbe,
   keepCutOffPrimary,
+  keepBlockedPrimary,
+  leadBesideOldStandby,
+  waitForRebootedSuccessor,
   ignoreLongerTail,
 };

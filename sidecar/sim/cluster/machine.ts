@@ -85,6 +85,8 @@ export class Machine {
   beforeOpen: (() => boolean) | undefined;
   /** Time until the next SIGKILL to a master takes effect. */
   dyingMs = 0;
+  /** Why the master can't be started here. */
+  masterError: Error | undefined;
 
   /** `foreign`: a member of another cluster that uses this cluster's bucket by mistake. */
   constructor(name: string, deps: MachineDeps<Machine>, foreign = false) {
@@ -233,6 +235,7 @@ export class Machine {
       random: random.stream("master"),
       watchdog: this.#watchdog,
       cell: this.#deps.profile.outage,
+      whyIneligible: () => this.masterError,
       spawn: (epoch, onExit) => this.#spawn(process, epoch, onExit),
     };
     const loadMs = this.#deps.profile.roleAwareLoadMs;

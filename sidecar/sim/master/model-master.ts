@@ -21,6 +21,7 @@ export interface ModelMasterDeps {
   readonly watchdog: SimulatedProcess;
   /** Undefined: a health check that always answers at once. */
   readonly cell: Pick<OutageCell, "health" | "durability"> | undefined;
+  readonly whyIneligible: () => Error | undefined;
   readonly spawn: (epoch: number, onExit: (exit: MasterExit) => void) => MasterProcess;
 }
 
@@ -29,7 +30,6 @@ export interface ModelMasterDeps {
  * the sidecar's help, and kills it if the sidecar dies.
  */
 export class ModelMaster implements Master {
-  readonly ineligibleReason = undefined;
   readonly #deps: ModelMasterDeps;
   #master: MasterProcess | undefined;
   #exit: MasterExit = { code: undefined, signal: undefined };
@@ -40,6 +40,10 @@ export class ModelMaster implements Master {
 
   constructor(deps: ModelMasterDeps) {
     this.#deps = deps;
+  }
+
+  get ineligibleReason(): Error | undefined {
+    return this.#deps.whyIneligible();
   }
 
   get running(): boolean {

@@ -1,3 +1,4 @@
+import { MetaMasterError } from "../../src/base/errors.ts";
 import { Violation } from "../checks/violation.ts";
 import { volumeCopies } from "../cluster/machine-parts.ts";
 import type { Machine } from "../cluster/machine.ts";
@@ -12,14 +13,18 @@ import {
   limits,
   losses,
   REPLACEMENT_MS,
+  unfitSuccessors,
   type LongOutageCell,
 } from "./long-outage-table.ts";
+import { makeOld } from "./old-standby.ts";
 
 /** The master's longest pause between two rows, and the time to notice that a hiccup has ended. */
 const SLACK_MS = 3000;
 /** For how long the scenario watches the cluster after the further fault. */
 const WATCH_MS = 60_000;
 const LOOK_MS = 100;
+/** For how long the backlog has room beside a successor that can't take over. */
+const UNFIT_MS = 120_000;
 
 /** Returns the profile of a cell. Its master flushes and compacts, but needs no upload to write. */
 export function withLongOutage(
@@ -33,7 +38,7 @@ export function withLongOutage(
     .slice(0, 1)
     .map((each) => ({ ...each, manifestBytesMax: 1e9, twoPhase: false }));
   const isLong = cell.length === "Hours";
-  const backlog = cell.fault === "SizeLimit" || cell.fault === "AgeLimit" ? limits[cell.fault] : {};
+  const backlog = limitsOf(cell);
 
   return {
     ...profile,
@@ -56,6 +61,11 @@ export function withLongOutage(
       process: { ...process, writeEveryMs: isLong ? 1000 : 200, jobEveryMs: isLong ? 6e5 : 10_000 },
     },
   };
+}
+
+function limitsOf({ fault, length }: LongOutageCell): { maxBytes?: number; maxAgeMs?: number } {
+  if (isIn(unfitSuccessors, fault)) return { maxAgeMs: lengthsMs[length] + UNFIT_MS };
+  return fault === "SizeLimit" || fault === "AgeLimit" ? limits[fault] : {};
 }
 
 /** Takes the bucket away, adds the cell's further fault, and checks what a client gets. */
@@ -84,6 +94,7 @@ class LongOutage {
     const { fault, length } = this.#cell;
     const { cluster } = this.#stage;
     this.#context.environment.trace.line("world", `the outage: ${JSON.stringify(this.#cell)}`);
+    if (fault === "ThirdIsOld") return await this.#pauseBesideOldStandby();
     this.#setBucket(cluster.machines, "Away");
     if (fault !== "SizeLimit" && fault !== "AgeLimit") {
       await this.#expectService(lengthsMs[length]);
@@ -92,12 +103,35 @@ class LongOutage {
 
     if (isIn(losses, fault)) await this.#loseOne(fault);
     else if (isIn(intruders, fault)) await this.#intrude(fault);
+    else if (isIn(unfitSuccessors, fault)) await this.#cutOffBesideUnfit(fault);
     else if (fault === "OnlyPrimaryIsCutOff") await this.#cutOffPrimary();
     else if (fault === "RebootedSuccessorSeesBucket") await this.#strandPrimary();
     else if (fault === "DropIsUnanswered") await this.#loseAnswerToDrop();
     else await this.#hiccup(fault);
 
     this.#setBucket(cluster.machines, "Back");
+    await this.#stage.finish();
+  }
+
+  /** Without a renewal, the master is paused for the whole outage, and continues afterwards. */
+  async #pauseBesideOldStandby(): Promise<void> {
+    const { machines, rowChecker } = this.#stage.cluster;
+    this.#third.crash();
+    makeOld(this.#third);
+    this.#third.start();
+    await this.#stage.pass(WATCH_MS);
+
+    this.#setBucket(machines, "Away");
+    for (const { apiRoute } of machines) apiRoute.state = "cut";
+    await this.#stage.pass(this.#context.profile.leaseMs);
+    const before = rowChecker.acknowledgements;
+    await this.#stage.pass(lengthsMs[this.#cell.length]);
+    if (rowChecker.acknowledgements > before) {
+      throw new Violation("OldStandbyIsRespected", `rows are acknowledged: ${this.#describe()}`);
+    }
+
+    this.#setBucket(machines, "Back");
+    for (const { apiRoute } of machines) apiRoute.state = "open";
     await this.#stage.finish();
   }
 
@@ -230,6 +264,23 @@ class LongOutage {
     await this.#expectService(55_000);
     const limitMs = REPLACEMENT_MS - 55_000;
     await this.#context.until("the successor takes over", limitMs, () => logChecker.epoch > epoch);
+  }
+
+  /** The successor leaves the primary in place while that serves, and no longer. */
+  async #cutOffBesideUnfit(fault: (typeof unfitSuccessors)[number]): Promise<void> {
+    const { rowChecker } = this.#stage.cluster;
+    const { opens } = rowChecker;
+    if (fault === "SuccessorDiskIsFull") this.#successor.disk.fault = "Full";
+    else this.#successor.masterError = new MetaMasterError("MasterNotHeld", "It doesn't wait.");
+    this.#setBucket(this.#stage.standbys, "Back");
+    // On a full disk, the tail can't grow, so writes may wait at once.
+    if (fault === "SuccessorHasNoMaster") await this.#expectService(UNFIT_MS - 10_000);
+    else await this.#stage.pass(UNFIT_MS - 10_000);
+
+    const isReplaced = (): boolean => rowChecker.opens > opens;
+    await this.#context.until("the third takes over", REPLACEMENT_MS, isReplaced);
+    this.#successor.disk.fault = undefined;
+    this.#successor.masterError = undefined;
   }
 
   /** The successor and the bucket are two of three, although the primary lives. */

@@ -45,19 +45,29 @@ export const intruders = [
   "CloneOfSuccessor",
 ] as const;
 
+/**
+ * Only the primary lacks the bucket, and its successor can't take over. The primary stays until its
+ * backlog is full, and then the third member takes over.
+ */
+export const unfitSuccessors = ["SuccessorHasNoMaster", "SuccessorDiskIsFull"] as const;
+
 const dimensions = {
   /**
    * With `OnlyPrimaryIsCutOff`, the successor takes over after a minute. With
    * `RebootedSuccessorSeesBucket`, it does so although it can't resume. With `DropIsUnanswered`,
-   * the third member takes over from a primary that doesn't know that its drop has landed.
+   * the third member takes over from a primary that doesn't know that its drop has landed. With
+   * `ThirdIsOld`, a standby of version 0.4.0 may take the primary for dead, so grants are no
+   * lease.
    */
   fault: [
     ...(Object.keys(hiccups) as (keyof typeof hiccups)[]),
     ...losses,
     ...intruders,
+    ...unfitSuccessors,
     "OnlyPrimaryIsCutOff",
     "RebootedSuccessorSeesBucket",
     "DropIsUnanswered",
+    "ThirdIsOld",
   ],
   /** With `ReadOnly`, only PUT requests fail. */
   outage: ["Refused", "Silent", "ReadOnly"],

@@ -31,8 +31,8 @@ async function beginOutage(): Promise<void> {
   await world.pass(20_000);
 }
 
-async function write(): Promise<void> {
-  primary.write("row");
+async function write(row = "row"): Promise<void> {
+  primary.write(row);
   await world.settle(primary.member.barrier(never), 5000);
 }
 
@@ -42,21 +42,32 @@ function restartSuccessor(error: Error): void {
   successor.start();
 }
 
-function holders(): Promise<boolean[]> {
-  const members = [primary, successor, third].map(({ member }) => member);
-  return world.settle(Promise.all(members.map((member) => member.holdsBacklog())));
-}
+const holders = () => [primary, successor, third].map(({ member }) => member.holdsBacklog());
 
 test("the primary and its successor hold a backlog only because of an outage", async () => {
   await write();
-  expect(await holders()).toEqual([false, false, false]);
+  expect(holders()).toEqual([false, false, false]);
 
   await beginOutage();
-  expect(await holders()).toEqual([true, true, false]);
+  expect(holders()).toEqual([true, true, false]);
 
   world.log.cutOff.clear();
   await world.pass(20_000);
-  expect(await holders()).toEqual([false, false, false]);
+  expect(holders()).toEqual([false, false, false]);
+});
+
+test("both hold the backlog until its upload has ended, however long that takes", async () => {
+  await beginOutage();
+  for (let count = 0; count < 400; count++) await write("row".repeat(100));
+  world.log.latencyMs = 200;
+  world.log.cutOff.clear();
+
+  const sinceMs = world.scheduler.nowMs;
+  while (primary.member.holdsBacklog()) {
+    expect(successor.member.holdsBacklog()).toBe(true);
+    await world.pass(100);
+  }
+  expect(world.scheduler.nowMs - sinceMs).toBeGreaterThan(2 * world.leaseMs);
 });
 
 test("an outage doesn't excuse the master while the tails acknowledge its writes", async () => {
@@ -85,7 +96,7 @@ test("a successor that restarts while access to the bucket is denied keeps the w
   await world.pass(60_000);
   expect(successor.failure).toBeUndefined();
   expect(successor.member.problems).toMatchObject([{ source: "Sync", code: denied.code }]);
-  expect(await holders()).toEqual([true, true, false]);
+  expect(holders()).toEqual([true, true, false]);
   await write();
 });
 
@@ -103,9 +114,9 @@ test("a successor that can't take over from a lost primary is free once the buck
   successor.master.ineligibleReason = new MetaMasterError("MasterNotHeld", "It doesn't wait.");
   primary.crash();
   await world.pass(20_000);
-  expect(await world.settle(successor.member.holdsBacklog())).toBe(true);
+  expect(successor.member.holdsBacklog()).toBe(true);
 
   world.log.cutOff.clear();
   await world.pass(5000);
-  expect(await world.settle(successor.member.holdsBacklog())).toBe(false);
+  expect(successor.member.holdsBacklog()).toBe(false);
 });

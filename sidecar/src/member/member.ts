@@ -21,7 +21,6 @@ import { isClearedByRestart, haltFor, type Halt } from "./rules/halt-reasons.ts"
 import { diskFailure } from "./switchover/failing-disk.ts";
 import { type DiskFault, DiskCheck } from "./failures/disk-check.ts";
 import { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
-import { isNeededSuccessor } from "./roles/needed-successor.ts";
 import { runPromoting } from "./roles/promoting.ts";
 import { runPrimary } from "./roles/primary.ts";
 import { RepeatedFailures } from "./failures/repeated-failures.ts";
@@ -265,9 +264,9 @@ export class Member {
    * Returns whether this member is the primary or the successor while their tails stand in for the
    * bucket. The service then depends on both.
    */
-  async holdsBacklog(): Promise<boolean> {
+  holdsBacklog(): boolean {
     const { term } = this.#memory;
-    if (term === undefined) return await isNeededSuccessor(this.#shared);
+    if (term === undefined) return this.#shared.link.holdsBacklog;
     return term.succession?.status.backlog !== undefined;
   }
 

@@ -4,7 +4,6 @@ import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import type { MemberContext } from "../member-context.ts";
 import { Standby } from "../standby/standby-state.ts";
-import { isNeededSuccessor } from "./needed-successor.ts";
 import { stopped, type Next } from "./next-role.ts";
 import { afterSyncError, isLocalFault } from "../rules/decisions.ts";
 import { haltFor } from "../rules/halt-reasons.ts";
@@ -61,7 +60,7 @@ export async function runSyncing(
       if (decided.action === "Halt" && decided.reason !== "MasterWillNotDie") {
         return { to: "Halted", halt: haltFor(error, decided.reason, deps.clock.wallMs()) };
       }
-      if (isConnecting && !(await mayConnectAgain(context, error))) return { to: "Failed", error };
+      if (isConnecting && !mayConnectAgain(context, error)) return { to: "Failed", error };
 
       const what = isConnecting ? "connect to the bucket" : "reconcile the disk with the log";
       deps.problems.set("Sync", error, `Can't ${what}, retrying`);
@@ -76,9 +75,9 @@ export async function runSyncing(
  * which the primary depends outlasts every error of the bucket, such as denied access, because its
  * exit would stop the service.
  */
-async function mayConnectAgain(context: MemberContext, error: unknown): Promise<boolean> {
+function mayConnectAgain(context: MemberContext, error: unknown): boolean {
   if (context.deps.isRetryable(error)) return true;
-  return codeOf(error).startsWith("Bucket") && (await isNeededSuccessor(context));
+  return codeOf(error).startsWith("Bucket") && context.link.holdsBacklog;
 }
 
 /**

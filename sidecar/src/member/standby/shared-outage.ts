@@ -100,25 +100,29 @@ export class SharedOutage {
     this.#overdue?.cancel();
   }
 
+  /** Records that the bucket has denied a PUT request, so that `checkPuts` tests it from now on. */
+  recordDeniedPut(): void {
+    this.#puts = "Fail";
+  }
+
   /**
    * Sends a test PUT request if the primary's heartbeat is overdue and this standby `canTakeOver`,
    * and records the result, because a readable bucket may still refuse the writes of all members.
    * After a failure, every call tries again. After a success, none does until the log has a new
    * entry.
    *
-   * Only applies with `election.type: Log`. `claim` is the slot of the last claim. Throws the
-   * errors of the bucket.
+   * `claim` is the slot of the last claim. Throws the errors of the bucket, so a member whose test
+   * fails doesn't ask for the Lease.
    */
   async checkPuts(claim: number, canTakeOver: boolean): Promise<void> {
     const { config, deps, replication, stop } = this.#deps;
     const quietMs = deps.clock.monotonicMs() - (this.#last?.readMs ?? Infinity);
-    // With a Lease, the primary outlasts such an outage.
-    if (config.settings.election !== "Log" || this.#puts === "Work") return;
-    // A successor that has all acknowledged writes gives no head start, whatever the result.
-    const matters = canTakeOver && !this.hasAcknowledgedWrites;
-    if (this.#puts === "Unknown" && (!matters || quietMs < config.leaseMs * OVERDUE_OF_LEASE)) {
-      return;
-    }
+    // With a Lease, the primary outlasts such an outage. A successor that has all acknowledged
+    // writes gives no head start, whatever the result.
+    const matters =
+      config.settings.election === "Log" && canTakeOver && !this.hasAcknowledgedWrites;
+    const isDue = matters && quietMs >= config.leaseMs * OVERDUE_OF_LEASE;
+    if (this.#puts === "Work" || (this.#puts === "Unknown" && !isDue)) return;
 
     try {
       await replication.standbyAnswers.tryPut(claim, config.nonce, stop);

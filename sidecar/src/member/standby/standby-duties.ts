@@ -5,13 +5,7 @@ import type { Candidacy } from "../election/election.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { PositionFound } from "../../log/log-positions.ts";
 import type { LinkHost, PrimaryLink } from "../successor/primary-link.ts";
-import {
-  checkTailId,
-  ownerOf,
-  readLastPiece,
-  type LastPiece,
-  tailOwners,
-} from "../tail/named-tails.ts";
+import { ownerOf, readLastPiece, type LastPiece, tailOwners } from "../tail/named-tails.ts";
 import { problem, type SuccessorStatus } from "../successor/successor-status.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
@@ -21,12 +15,10 @@ import { quarantineLostTail } from "./accept-loss.ts";
 import { appendRelease } from "./append-release.ts";
 import type { LogTracker } from "../log-tracker.ts";
 import { HOT_STANDBY_MS } from "../rules/hot-standby-times.ts";
-import { CutOffWatch } from "./cut-off-watch.ts";
 import type { Standby } from "./standby-state.ts";
 import { TailComparison } from "./tail-comparison.ts";
+import { TailHealth } from "./tail-health.ts";
 
-/** For how many leases a tail counts as damaged after an error of the disk. */
-const UNREADABLE_LEASES = 3;
 /**
  * The number of leases between two checks of the end of the log, while a member waits for tails.
  */
@@ -54,13 +46,10 @@ export class StandbyDuties {
   readonly #problems: Problems;
   readonly #tracker: LogTracker;
   readonly #link: PrimaryLink;
-  readonly #cutOff: CutOffWatch;
-  /** The bucket has denied a release. This member asks for the Lease only after a test has passed. */
-  #wasDenied = false;
+  readonly #health: TailHealth;
   readonly #comparison: TailComparison;
   /** The last probe of the primary: where the log ended, and when it was sent. */
   #probed: { readonly slot: number; readonly atMs: number } | undefined;
-  #checkedConnection: string | undefined;
   #checkedClaims = 0;
   #checkAgainMs = -Infinity;
   #endCheckDueMs = -Infinity;
@@ -71,10 +60,6 @@ export class StandbyDuties {
    * snapshot.
    */
   isTrimmed = false;
-  /** Why this member's tail is of no use while the log names this connection. */
-  #damage:
-    | { readonly connection: string | undefined; readonly error: unknown; readonly untilMs: number }
-    | undefined;
   /** The release that this member wrote as the successor, and the primary's last sign of life. */
   #released:
     | { readonly slot: number; readonly pingedMs: number; readonly detectMs: number }
@@ -90,8 +75,8 @@ export class StandbyDuties {
 
     const { config, deps, replication, link } = context;
     const answers = replication.standbyAnswers;
-    this.#cutOff = new CutOffWatch({ ...deps, tryPut: () => this.#tryPut() });
     this.#comparison = new TailComparison({ ...deps, leaseMs: config.leaseMs, answers });
+    this.#health = new TailHealth(config, deps);
     this.#link = link;
     link.host = this.#makeHost();
   }
@@ -137,7 +122,7 @@ export class StandbyDuties {
   /** Returns whose tails this member waits for, and why it can't use a tail of its own. */
   #waitingStatus(last: EntryHeader): SuccessorStatus {
     const waitsFor = tailOwners(last).filter((each) => each !== this.#context.config.member);
-    const damage = this.#damageAt(last);
+    const damage = this.#health.damageAt(last);
     if (damage !== undefined) {
       return { waitsFor, problem: problem("TailDamaged", messageOf(damage)) };
     }
@@ -156,7 +141,7 @@ export class StandbyDuties {
     const { last, needsRelease, isLossAccepted } = this.#standby;
     if (!needsRelease) return "None";
     if (last === undefined) return "Others";
-    if (this.#owns(last)) return "Own";
+    if (this.#health.isOwner(last)) return "Own";
     return isLossAccepted ? "GivenUp" : "Others";
   }
 
@@ -203,11 +188,12 @@ export class StandbyDuties {
     if (await this.#checkClaims()) this.#dial(last);
     else this.#link.disconnect();
     if (last !== undefined) {
-      await this.#checkTailId(last);
-      await this.#watchCutOff(last);
+      await this.#health.checkId(last);
+      await this.#link.watchCutOff(this.tails === "Own" ? last : undefined, {
+        canTakeOver: this.#standby.canTakeOver,
+        tryPut: () => this.#tryPut(),
+      });
     }
-    if (this.#wasDenied && isAtEnd) await this.#tryPut();
-    this.#wasDenied = false;
     if (last !== undefined && isAtEnd) {
       await this.#compareTails(last);
       await this.#probeIfWaiting(last);
@@ -300,8 +286,9 @@ export class StandbyDuties {
     try {
       return await this.#standby.checkBeforeWrite(this.#context.stop, this.#testPutFor(last));
     } catch (error) {
-      this.#wasDenied = hasCode(error, "BucketAccessDenied");
-      if (this.#wasDenied && this.#standby.mayHoldLease) await this.#standby.leave();
+      if (!hasCode(error, "BucketAccessDenied")) throw error;
+      this.#standby.outage.recordDeniedPut();
+      if (this.#standby.mayHoldLease) await this.#standby.leave();
       throw error;
     }
   }
@@ -314,17 +301,6 @@ export class StandbyDuties {
 
   get #claimSlot(): number {
     return this.#tracker.fileSet.claims.at(-1) ?? 0;
-  }
-
-  /** Closes the connection if this successor must replace a primary that alone lacks the bucket. */
-  async #watchCutOff(last: EntryHeader): Promise<void> {
-    const { deps, config } = this.#context;
-    const { current, cutOffMs } = this.#link;
-    const isReported = deps.clock.monotonicMs() - cutOffMs < config.successor.detectionMs;
-    const isSuccessor = current?.id === last.successor?.connection && this.tails === "Own";
-    const applies = isSuccessor && (isReported || this.#cutOff.isDue) && this.#standby.canTakeOver;
-    await this.#cutOff.update(applies ? last : undefined);
-    if (this.#cutOff.isDue) current?.close("the primary is cut off from the bucket");
   }
 
   /** Compares this member's tail with the other one, if it has to wait or may be an older copy. */
@@ -358,42 +334,6 @@ export class StandbyDuties {
     if (!this.#lacksTails || (this.#probed?.slot === last.slot && atMs < dueMs)) return;
     await this.#link.probe(last, stop);
     this.#probed = { slot: last.slot, atMs };
-  }
-
-  /**
-   * Returns whether the entry lists a tail of this member, and that tail is not known to be
-   * damaged.
-   */
-  #owns(last: EntryHeader): boolean {
-    return (
-      tailOwners(last).includes(this.#context.config.member) && this.#damageAt(last) === undefined
-    );
-  }
-
-  /**
-   * Returns the recorded error that makes this member's tail unusable for the entry's successor
-   * connection, or undefined if there is no such error or it has expired.
-   */
-  #damageAt({ successor }: EntryHeader): unknown {
-    const { connection, error, untilMs = 0 } = this.#damage ?? {};
-    const applies =
-      connection === successor?.connection && this.#context.deps.clock.monotonicMs() < untilMs;
-    return applies ? error : undefined;
-  }
-
-  /**
-   * Marks this member's tail as unusable for the entry's successor connection. `TailDamaged` is
-   * permanent. Other disk errors may pass, so they count for three leases, in which the other
-   * tail's owner gets its turn.
-   */
-  #markTailUnusable({ successor }: EntryHeader, error: unknown): void {
-    const { deps, config } = this.#context;
-    const ms = hasCode(error, "TailDamaged") ? Infinity : UNREADABLE_LEASES * config.leaseMs;
-    this.#damage = {
-      connection: successor?.connection,
-      error,
-      untilMs: deps.clock.monotonicMs() + ms,
-    };
   }
 
   /**
@@ -458,23 +398,6 @@ export class StandbyDuties {
   }
 
   /**
-   * Marks this member's tail as unusable if it is not the one that the entry lists. This runs once
-   * per successor connection, and early, so that a member with a new volume doesn't take the Lease
-   * from a member that has a tail.
-   */
-  async #checkTailId(last: EntryHeader): Promise<void> {
-    const { deps, config } = this.#context;
-    const { connection } = last.successor ?? {};
-    if (connection === this.#checkedConnection || !this.#owns(last)) return;
-    try {
-      await checkTailId(deps.tail, config.member, last);
-    } catch (error) {
-      this.#markTailUnusable(last, error);
-    }
-    this.#checkedConnection = connection;
-  }
-
-  /**
    * Appends the writes that only this member's tail has, and then a release of the old primary's
    * epoch. If the log lists tails and this member has no intact one, the release records an
    * accepted loss.
@@ -490,7 +413,7 @@ export class StandbyDuties {
     const isHot = config.gate === "RoleAware" && this.#tracker.reconciled !== "Ahead";
     const reservedMs = isHot ? HOT_STANDBY_MS : undefined;
     const { connection, tails } = last.successor ?? {};
-    const isOwner = this.#owns(last);
+    const isOwner = this.#health.isOwner(last);
     const acceptedLoss = isOwner ? undefined : tails && { connection, logged: tails.logged };
 
     const found = await this.#checkBeforeRelease(last);
@@ -507,7 +430,7 @@ export class StandbyDuties {
     // If the log was trimmed, even an intact tail has dropped pieces that this member hasn't read.
     if (await this.#checkTrimmed()) return undefined;
     const { error } = result;
-    this.#markTailUnusable(last, error);
+    this.#health.markUnusable(last, error);
     deps.logger.error({ err: error }, problem("TailDamaged", messageOf(error)).message);
     return undefined;
   }
@@ -542,7 +465,6 @@ export class StandbyDuties {
         const whyNot = whyNotSuccessor(standby.facts, cutOffAgoMs);
         return config.successor.isLeaving !== true && whyNot === undefined;
       },
-      isWithholding: () => this.#cutOff.isDue,
       isLogLate: () => standby.facts.unreadMs > config.leaseMs * LATE_OF_LEASE,
       downloads: () =>
         this.#tracker.downloads ?? { slot: this.#tracker.end.slot, receivedBytes: 0 },

@@ -201,7 +201,7 @@ export class TailUploader {
    * such entry and this member would be allowed to claim.
    */
   async #awaitEntry(
-    { reader }: Replication,
+    { reader, standbyAnswers }: Replication,
     last: ReadEntry,
     election: Election,
     { headStart, comparison }: { headStart: HeadStart; comparison: TailComparison },
@@ -214,6 +214,7 @@ export class TailUploader {
       last: header,
       readLastPiece: () => untilAborted(readLastPiece(deps.tail, config.member, header), signal),
     };
+    const tryPut = (): Promise<void> => standbyAnswers.tryPut(header.slot, config.nonce, signal);
     for (;;) {
       const since = election.changed.count;
       const sentMs = clock.monotonicMs();
@@ -222,6 +223,7 @@ export class TailUploader {
       if (next !== undefined) return next;
       election.recordEmptyPoll(sentMs);
       if (tailOwners(header).includes(config.member)) {
+        await link.watchCutOff(header, { canTakeOver: false, tryPut });
         await comparison.update(own, !link.hasGranted(header), signal);
       }
 

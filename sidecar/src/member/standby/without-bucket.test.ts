@@ -1,8 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { overriding } from "../../../sim/bugs/patching.ts";
-import type { PeerConnection } from "../../base/peer-network.ts";
+import { makeOld } from "../../../sim/outage/old-standby.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { decodeMessage, encodeMessage } from "../successor/peer-messages.ts";
 import { World, type Machine } from "../testing/member-world.ts";
 
 // The scenario `LongOutage` of the simulator has the table of all further faults.
@@ -30,28 +28,6 @@ function cutOff(...machines: Machine[]): void {
 async function write(row: string): Promise<void> {
   a.write(row);
   await world.settle(a.member.barrier(signal), 1000);
-}
-
-const withoutSecret = (connection: PeerConnection): PeerConnection =>
-  overriding(connection, {
-    send: (bytes) => {
-      const message = decodeMessage(bytes);
-      if (message?.type !== "Hello") return connection.send(bytes);
-      connection.send(
-        encodeMessage({ ...message, hello: { ...message.hello, secret: undefined } }),
-      );
-    },
-  });
-
-/** Makes a machine introduce itself as version 0.4.0 does, which is without a secret. */
-function makeOld({ peer }: Machine): void {
-  const open = peer.open.bind(peer);
-  peer.open = (...given) => {
-    const network = open(...given);
-    return overriding(network, {
-      connect: async (...to) => withoutSecret(await network.connect(...to)),
-    });
-  };
 }
 
 test("a primary that has had no write yet takes its first one without the bucket", async () => {

@@ -45,7 +45,8 @@ function world() {
   resume();
   const arrive = (message: PeerMessage): void => state.receiver?.message(encodeMessage(message));
   const oldPing = { type: "Ping", detectionMs: named.detectionMs } as const;
-  const ping = (): void => arrive({ ...oldPing, primary: { mayBeCutOff: false } });
+  const ping = (): void =>
+    arrive({ ...oldPing, primary: { mayBeCutOff: false, hasBacklog: false, isBlocked: false } });
   return { clock, oldPing, resume, answers, state, sync, primary, arrive, ping };
 }
 

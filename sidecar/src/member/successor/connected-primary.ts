@@ -6,7 +6,13 @@ import type { PeerConnection } from "../../base/peer-network.ts";
 import type { Successor } from "../../log/format/entry.ts";
 import type { Downloads } from "../../replica/follow/follower.ts";
 import type { Piece, Tail } from "../tail/tail.ts";
-import { decodeMessage, encodeMessage, type PeerMessage, type Ping } from "./peer-messages.ts";
+import {
+  decodeMessage,
+  encodeMessage,
+  type PeerMessage,
+  type Ping,
+  type PrimaryState,
+} from "./peer-messages.ts";
 
 /**
  * How long to wait for the first ping, as a multiple of `failover.detection`. It takes longer than
@@ -20,8 +26,8 @@ export interface ReceivedPing {
   readonly detectionMs: number;
   /** The primary's master acknowledges only durable writes. */
   readonly isProtected: boolean;
-  /** The primary's entries are failing or late. */
-  readonly mayBeCutOff: boolean;
+  /** Undefined if the primary runs version 0.4.0. */
+  readonly primary: PrimaryState | undefined;
 }
 
 export interface ConnectedPrimaryDeps {
@@ -181,8 +187,7 @@ export class ConnectedPrimary {
     this.#isPrimaryOld = primary === undefined;
     this.#timer?.cancel();
     this.#timer = this.#startSilenceTimer(detectionMs);
-    const mayBeCutOff = primary?.mayBeCutOff === true;
-    onPing({ connection: this.id, detectionMs, isProtected, mayBeCutOff });
+    onPing({ connection: this.id, detectionMs, isProtected, primary });
 
     const isReady = this.#deps.isReady() && !this.#hasTailFailed;
     if (!isReady && this.#isPrimaryOld) this.leave();

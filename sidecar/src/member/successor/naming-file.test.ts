@@ -44,6 +44,13 @@ test.each(["", "{", "[]", "x".repeat(100_000)])(
   },
 );
 
+test("the naming of another boot is removed too, because the volume may return there", async () => {
+  const elsewhere = new NamingFile(fs, folder, "other machine");
+  await elsewhere.read();
+  await elsewhere.remove();
+  expect(await read()).toBeUndefined();
+});
+
 test("a process that hasn't read it still removes it", async () => {
   await new NamingFile(fs, folder, "boot").remove();
   expect(await read()).toBeUndefined();

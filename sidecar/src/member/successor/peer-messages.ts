@@ -47,7 +47,14 @@ const standbySchema = z.object({
 const primarySchema = z.object({
   /** The primary's entries are failing or late. */
   mayBeCutOff: z.boolean(),
+  /** The bucket is unavailable, or still lacks the writes of an outage. */
+  hasBacklog: z.boolean(),
+  /** The primary's clients are waiting for a slow barrier. */
+  isBlocked: z.boolean(),
 });
+
+/** What the primary says about itself in each ping. */
+export type PrimaryState = z.output<typeof primarySchema>;
 
 /** A message on the connection between a standby and the primary. */
 export type PeerMessage =
@@ -79,7 +86,7 @@ export type PeerMessage =
       readonly type: "Ping";
       readonly detectionMs: number;
       readonly isProtected?: boolean;
-      readonly primary?: z.output<typeof primarySchema> | undefined;
+      readonly primary?: PrimaryState | undefined;
     }
   | { readonly type: "Piece"; readonly piece: Piece; readonly logged: number };
 

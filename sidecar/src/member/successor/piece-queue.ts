@@ -295,6 +295,16 @@ export class PieceQueue implements PieceWriter {
     await this.#loggedWaits.at(-1)?.promise;
   }
 
+  /**
+   * Waits until the log has got an entry and all pieces so far. Calls `appendEmpty` only if it
+   * lacks no piece, because an empty entry behind the pieces would just cost another request.
+   */
+  async appendAnything(appendEmpty: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
+    this.flush();
+    const hasPieces = this.#counts.logged < this.#counts.offered;
+    await (hasPieces ? untilAborted(this.untilLogged(), signal) : appendEmpty());
+  }
+
   /** See `PieceWriter.onLogged`. */
   onLogged(listener: (draft: Draft, appended: Appended) => void): void {
     this.#onLogged = listener;

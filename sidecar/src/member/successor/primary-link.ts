@@ -11,6 +11,7 @@ import { messageOf } from "../../base/errors.ts";
 import type { PeerNetwork } from "../../base/peer-network.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { ConnectedPrimary, ReceivedPing } from "./connected-primary.ts";
+import { CutOffWatch, type CutOffFacts } from "./cut-off-watch.ts";
 import type { NamingStore } from "./naming-file.ts";
 import { PrimaryDialer, type DialTarget, type PrimaryDialerDeps } from "./primary-dialer.ts";
 import { probePrimary } from "./probe-primary.ts";
@@ -23,14 +24,7 @@ const STORED_MS = 15_000;
 /** What the role Standby provides. In other roles, the member is not ready to take over. */
 export interface LinkHost extends Pick<
   PrimaryDialerDeps,
-  | "isReady"
-  | "downloads"
-  | "prove"
-  | "onPing"
-  | "onSilent"
-  | "onHangUp"
-  | "onAssertionFailed"
-  | "isWithholding"
+  "isReady" | "downloads" | "prove" | "onPing" | "onSilent" | "onHangUp" | "onAssertionFailed"
 > {
   /** Returns whether this standby's polls of the log are late. */
   readonly isLogLate: () => boolean;
@@ -39,6 +33,7 @@ export interface LinkHost extends Pick<
 export interface PrimaryLinkConfig {
   readonly member: string;
   readonly nonce: string;
+  readonly leaseMs: number;
   readonly successor: SuccessorConfig;
 }
 
@@ -56,6 +51,7 @@ export interface PrimaryLinkDeps extends Pick<
 export class PrimaryLink {
   readonly #config: PrimaryLinkConfig;
   readonly #deps: PrimaryLinkDeps;
+  readonly #cutOff: CutOffWatch;
   #dialer: PrimaryDialer | undefined;
   /** When this member may last have granted. An earlier process may have done so until it exited. */
   #grantedMs: number;
@@ -65,6 +61,8 @@ export class PrimaryLink {
   #answeredMs = -Infinity;
   /** When this member or the primary last had a sign that the bucket is unavailable. */
   #doubtMs = -Infinity;
+  /** When a ping last said that the tails stand in for the bucket, or soon may. */
+  #backlogMs = -Infinity;
   /** The connection whose naming is on the disk, or is being written. */
   #stored: string | undefined;
   #isStopping = false;
@@ -75,6 +73,7 @@ export class PrimaryLink {
   constructor(config: PrimaryLinkConfig, deps: PrimaryLinkDeps) {
     this.#config = config;
     this.#deps = deps;
+    this.#cutOff = new CutOffWatch(deps);
     this.#grantedMs = deps.clock.monotonicMs();
   }
 
@@ -86,6 +85,17 @@ export class PrimaryLink {
   /** See `PrimaryDialer.problem`. */
   get problem(): SuccessorProblem | undefined {
     return this.#dialer?.problem;
+  }
+
+  /**
+   * Returns whether this member is the successor of a primary that may have a backlog, and so
+   * depends on this member's grants and tail. The naming is on the disk only at such times.
+   */
+  get holdsBacklog(): boolean {
+    if (this.#stored === undefined || this.#stored !== this.current?.id) return false;
+    // The naming also stays if the primary is lost. That is no outage once the log can be read.
+    const isReported = this.#deps.clock.monotonicMs() - this.#backlogMs < this.#config.leaseMs;
+    return isReported || this.host?.isLogLate() !== false;
   }
 
   /** Resumes the connection that an earlier process has stored, if there is one. Never rejects. */
@@ -147,6 +157,27 @@ export class PrimaryLink {
     return this.#deps.clock.monotonicMs() < signMs + successor.detectionMs;
   }
 
+  /**
+   * Closes the connection if this successor must replace a primary that alone lacks the bucket
+   * (rule 34 in docs/protocol.md). Call it after each poll, with the log's last entry if that lists
+   * an intact tail of this member. Throws the errors of the bucket.
+   *
+   * A member that can't take over doesn't know whether another one can. So it leaves the primary in
+   * place for as long as that one serves.
+   */
+  async watchCutOff(
+    last: EntryHeader | undefined,
+    { canTakeOver, tryPut }: { readonly canTakeOver: boolean } & Pick<CutOffFacts, "tryPut">,
+  ): Promise<void> {
+    const { current } = this;
+    const agoMs = this.#deps.clock.monotonicMs() - this.cutOffMs;
+    const isReported = agoMs < this.#config.successor.detectionMs || this.#cutOff.isDue;
+    const applies = isReported && current?.id === last?.successor?.connection;
+    const mayReplace = canTakeOver || this.#ping?.primary?.isBlocked === true;
+    await this.#cutOff.update(applies ? last : undefined, { mayReplace, tryPut });
+    if (this.#cutOff.isDue) current?.close("the primary is cut off from the bucket");
+  }
+
   /** Probes the primary that wrote this entry. An answer makes `mayBeLeading` true. */
   async probe(last: EntryHeader, signal: AbortSignal): Promise<void> {
     if (await probePrimary(this.#deps, last, signal)) {
@@ -204,7 +235,7 @@ export class PrimaryLink {
       network,
       capacityBytes: () => Math.min(successor.pieces.maxBytes, tail.capacityBytes),
       isReady: () => !this.#isStopping && this.host?.isReady() === true,
-      isWithholding: () => this.host?.isWithholding() === true,
+      isWithholding: () => this.#cutOff.isDue,
       downloads: () => this.host?.downloads() ?? { slot: -1, receivedBytes: 0 },
       prove: async (...given) => await this.host?.prove(...given),
       onPing: (ping) => this.#recordPing(ping),
@@ -224,8 +255,10 @@ export class PrimaryLink {
     const nowMs = this.#deps.clock.monotonicMs();
     this.#ping = { ...ping, atMs: nowMs };
     this.#grantedMs = nowMs;
-    if (ping.mayBeCutOff) this.cutOffMs = nowMs;
-    if (ping.mayBeCutOff || this.host?.isLogLate() === true) this.#doubtMs = nowMs;
+    const { mayBeCutOff = false, hasBacklog = false } = ping.primary ?? {};
+    if (mayBeCutOff) this.cutOffMs = nowMs;
+    if (mayBeCutOff || hasBacklog) this.#backlogMs = nowMs;
+    if (mayBeCutOff || hasBacklog || this.host?.isLogLate() === true) this.#doubtMs = nowMs;
     this.host?.onPing(ping);
 
     const naming = this.#dialer?.naming;

@@ -14,6 +14,7 @@ import {
   versionOfHello,
   type Hello,
   type Ping,
+  type PrimaryState,
 } from "./peer-messages.ts";
 
 const PINGS_PER_DETECTION = 15;
@@ -38,8 +39,8 @@ export interface StandbyPoolDeps {
   readonly isOfMember: (connection: string, signal: AbortSignal) => Promise<boolean>;
   /** Returns whether the master acknowledges only durable writes, which each ping reports. */
   readonly isProtected: () => boolean;
-  /** Returns whether this primary's entries are failing or late, which each ping reports too. */
-  readonly mayBeCutOff: () => boolean;
+  /** Returns what else each ping says about this primary. */
+  readonly state: () => PrimaryState;
   /** Returns false while the primary is stuck, and must not ping (rule 6 in docs/protocol.md). */
   readonly mayRenew: () => boolean;
   /** Returns the standby that the log names or may name. Only that one may resume. */
@@ -145,10 +146,9 @@ export class StandbyPool {
   }
 
   get #ping(): Ping {
-    const { isProtected, mayBeCutOff } = this.#deps;
+    const { isProtected, state } = this.#deps;
     const { detectionMs } = this.#config;
-    const primary = { mayBeCutOff: mayBeCutOff() };
-    return { type: "Ping", detectionMs, isProtected: isProtected(), primary };
+    return { type: "Ping", detectionMs, isProtected: isProtected(), primary: state() };
   }
 
   /** Starts handling the messages of a new connection. */

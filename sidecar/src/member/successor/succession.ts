@@ -27,7 +27,7 @@ const PAUSE_MAX = 20;
 
 export interface SuccessionDeps extends Omit<
   StandbyPoolDeps,
-  "onHello" | "onChange" | "mayBeCutOff" | "successor" | "mayLeadByGrant"
+  "onHello" | "onChange" | "state" | "successor" | "mayLeadByGrant"
 > {
   /** The cluster's UID. */
   readonly cluster: string;
@@ -35,7 +35,13 @@ export interface SuccessionDeps extends Omit<
   readonly writer: Pick<LogWriter, "append" | "epoch" | "lastSentMs">;
   readonly pieces: Pick<
     PieceQueue,
-    "begin" | "hasTails" | "hasLargeBacklog" | "mayBeCutOff" | "status"
+    | "begin"
+    | "appendAnything"
+    | "hasTails"
+    | "hasLargeBacklog"
+    | "isBehind"
+    | "mayBeCutOff"
+    | "status"
   >;
   readonly tail: Tail;
   /**
@@ -43,6 +49,8 @@ export interface SuccessionDeps extends Omit<
    * failover during its start would gain nothing.
    */
   readonly mayName: () => boolean;
+  /** Returns whether clients are waiting for a slow barrier. */
+  readonly isBlocked: () => boolean;
   /** Called when `grant` has changed. The watchdog has the new deadline when this returns. */
   readonly onGrant: () => void;
   /** Ends the term, so that the successor may take over. */
@@ -113,7 +121,11 @@ export class Succession {
           if (tail === undefined || tail !== this.#named?.successor.tails?.successor) return;
           this.#named.restartedMs ??= deps.clock.monotonicMs();
         },
-        mayBeCutOff: () => deps.pieces.mayBeCutOff,
+        state: () => ({
+          mayBeCutOff: deps.pieces.mayBeCutOff,
+          hasBacklog: deps.pieces.isBehind,
+          isBlocked: deps.isBlocked(),
+        }),
         successor: () => this.#named?.standby,
         mayLeadByGrant: () => this.#mayLeadByGrant,
       },
@@ -305,7 +317,7 @@ export class Succession {
       if (why !== undefined && isSafe) return why;
 
       if (why === undefined) await this.#changed.wait(signal);
-      else await writer.append(heartbeat, signal);
+      else await pieces.appendAnything(() => writer.append(heartbeat, signal), signal);
       hasJustAppended = why !== undefined;
     }
   }

@@ -13,6 +13,7 @@ interface Context {
 interface TermOfSuccession {
   readonly writer: EpochWriter;
   readonly claim: Position;
+  readonly isBarrierSlow: boolean;
   endIfAssertionFailed(error: unknown): void;
   lose(reason: string, cause: unknown): void;
 }
@@ -43,6 +44,7 @@ export function makeSuccession(
     isOfMember: (connection, signal) =>
       replication.standbyAnswers.takeProof(claim.slot, connection, signal),
     isProtected: () => deps.hooks?.protectsWrites?.() === true,
+    isBlocked: () => term.isBarrierSlow,
     onError: (error) => term.endIfAssertionFailed(error),
     giveWay: (reason) => term.lose(reason, writer.lastError),
     onGrant: () => election.updateDeadlines(),

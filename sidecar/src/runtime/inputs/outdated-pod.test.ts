@@ -50,7 +50,7 @@ function sidecar(secret?: Readonly<Record<string, string>>): OutdatedPodDeps {
       clusterPods: async () => others,
       isOnCordonedNode: async () => isCordoned,
     },
-    member: { holdsBacklog: async () => holdsBacklog },
+    member: { holdsBacklog: () => holdsBacklog },
     clock,
     logger: silent,
     problems: testProblems(),

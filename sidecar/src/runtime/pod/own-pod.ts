@@ -228,7 +228,7 @@ export async function replacePod(
   { message, fields = {}, level = "info" }: Replacement,
   signal: AbortSignal,
 ): Promise<void> {
-  if (await member.holdsBacklog()) {
+  if (member.holdsBacklog()) {
     throw new MetaMasterError(
       "KubePodNeeded",
       "This pod must be replaced, but stays for now, because the service depends on it while the bucket is unavailable.",

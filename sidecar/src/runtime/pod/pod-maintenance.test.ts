@@ -53,7 +53,7 @@ function maintain(): void {
       roles,
       status,
       setContainerBackOff: () => undefined,
-      holdsBacklog: async () => holdsBacklog,
+      holdsBacklog: () => holdsBacklog,
     },
     hold,
     stopMember: () => void (isStopped = true),
