@@ -28,6 +28,7 @@ import { floor } from "./floor.ts";
 import { history } from "./history.ts";
 import { hotStandby, lossInCheckpoint } from "./hot-standby.ts";
 import { journal } from "./journal.ts";
+import { badDays } from "./kvrocks/bad-days.ts";
 import { largeManifest, manyTables } from "./large-manifest.ts";
 import { operatorMemory } from "./operator-memory.ts";
 import { promotion } from "./promotion.ts";
@@ -203,10 +204,12 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
         root,
         await createBucket(),
         values.quick
-          ? { rounds: 1, roundMs: 300, losses: 1, outageMs: 500 }
-          : { rounds: 5, roundMs: 1500, losses: 30, outageMs: 8000 },
+          ? { rounds: 1, roundMs: 300, losses: 1 }
+          : { rounds: 5, roundMs: 1500, losses: 30 },
       ),
     ),
+  badDays: () =>
+    withMinio(async (createBucket) => badDays(root, await createBucket(), values.quick)),
   slowStore: () =>
     withMinio(async (createBucket) =>
       slowStore(root, await createBucket(), values.quick ? 1000 : 30_000),

@@ -24,7 +24,6 @@ export interface SuccessorSizes {
   readonly roundMs: number;
   /** Etcd loses half as many machines, which saves half a minute. */
   readonly losses: number;
-  readonly outageMs: number;
 }
 
 const settings = (name: string): string[] => [
@@ -45,16 +44,8 @@ export async function successor(
     puts++;
     return DISTANT_MS;
   };
-  const connect = (): Promise<void> => proxy.set({ kind: "latePuts", delayMs });
-  const away = async (): Promise<void> => {
-    await proxy.set({ kind: "freeze", afterBytes: 0 });
-    await sleep(sizes.outageMs);
-    await connect();
-    // The writes continue while the primary catches up.
-    await sleep(sizes.outageMs / 4);
-  };
   try {
-    await connect();
+    await proxy.set({ kind: "latePuts", delayMs });
     const distant = { ...bucket, endpoint: proxy.endpoint };
     const another = { ...distant, url: `${bucket.url}/on-reply` };
     return await withEtcd(root, async (etcd) => [
@@ -63,7 +54,6 @@ export async function successor(
       )),
       ...(await withMembers(root, distant, { protection: "Barrier", settings }, async (ours) => [
         ...(await rateRows("Standby", { ours, etcd }, sizes, () => puts)),
-        outageRow(await load(ours, 1, away), sizes),
         ...lossRows(await losses(ours, sizes.losses), await losses(etcd, sizes.losses / 2)),
       ])),
     ]);
@@ -125,17 +115,6 @@ async function rateRows(
     );
   }
   return rows;
-}
-
-function outageRow({ pauseMs, perSecond }: LoadResult, { outageMs }: SuccessorSizes): Row {
-  return {
-    what: `slowest write while the bucket is away for ${outageMs / 1000} s, 1 client`,
-    against: "-",
-    measured: `${pauseMs.toFixed(0)} ms`,
-    bound: "<= 100 ms",
-    holds: pauseMs <= 100,
-    figures: { pauseMs, perSecond },
-  };
 }
 
 /** Freezes the leader under load, so that no connection is reset. Returns the pauses in ms. */

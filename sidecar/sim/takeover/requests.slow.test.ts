@@ -19,7 +19,7 @@ const instant = (profile: Profile): Profile => ({
   },
 });
 
-type Event = "Takeover" | "Switchover";
+type Event = "Takeover" | "Switchover" | "Restart";
 
 /** Returns how many requests were made in a row, from the event until the next master started. */
 async function requestsInARow(event: Event, election: Profile["election"]): Promise<number> {
@@ -41,6 +41,11 @@ async function requestsInARow(event: Event, election: Profile["election"]): Prom
     if (event === "Switchover") {
       primary.member?.switchover({}, new AbortController().signal).catch(() => {});
     }
+    if (event === "Restart") {
+      for (const standby of stage.standbys) stage.lose(standby);
+      primary.crash();
+      primary.start();
+    }
     await context.until("the master has exited", 60_000, () => primary.master !== master);
     const sinceMs = scheduler.nowMs + (event === "Takeover" ? DETECTION_MS : 0);
     const hasStarted = (): boolean => cluster.machines.some((each) => each.master !== undefined);
@@ -57,6 +62,10 @@ test.each([
   ["Takeover", "Lease", 7],
   ["Switchover", "Log", 7],
   ["Switchover", "Lease", 7],
+  // A new process knows nothing of the bucket. It compares its disk with the log, and does so again
+  // after it has uploaded its tail, because the tail may have writes that its WAL has lost.
+  ["Restart", "Log", 28],
+  ["Restart", "Lease", 28],
 ] as const)("a %s (%s) makes at most %i requests in a row", async (event, election, most) => {
   const count = await requestsInARow(event, election);
   expect(count).toBeGreaterThan(1);

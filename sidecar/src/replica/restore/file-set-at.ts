@@ -30,14 +30,26 @@ export async function fileSetAt(
   { saved, isEnough, needsEntries = false }: FileSetAtOptions = {},
 ): Promise<FileSet> {
   if (target.kind === "time") await checkTimeIsUnique(replica, snapshots, target.wallMs, signal);
+
+  const replayAfter = (fileSet: FileSet): Promise<FileSet> =>
+    replayFrom(replica, undefined, { fileSet, errorIfTrimmed: undefined }, target, signal);
+
+  const savedSlot = saved?.position.slot ?? -1;
+  const [where, slots = []] = await Promise.all([
+    saved && comparePosition(replica.reader, saved.position, signal),
+    saved && snapshots.list(signal, savedSlot),
+  ]);
+  const known = where === "in" ? saved : undefined;
+  // A primary that restarts usually needs no snapshot, and clients wait for each of its requests.
+  if (known !== undefined && slots.every((slot) => slot <= savedSlot)) {
+    return await replayAfter(known);
+  }
+
   const fileSetOnly = !needsEntries;
   const found = await findReplayStart(replica, snapshots, target, signal, { fileSetOnly });
   if (isEnough !== undefined && (await isEnough(found.fileSet))) return found.fileSet;
-
-  const isNewer =
-    saved !== undefined &&
-    saved.position.slot >= found.fileSet.position.slot &&
-    (await comparePosition(replica.reader, saved.position, signal)) === "in";
-  const start = isNewer ? { fileSet: saved, errorIfTrimmed: undefined } : found;
-  return await replayFrom(replica, undefined, start, target, signal);
+  if (known !== undefined && savedSlot >= found.fileSet.position.slot) {
+    return await replayAfter(known);
+  }
+  return await replayFrom(replica, undefined, found, target, signal);
 }
