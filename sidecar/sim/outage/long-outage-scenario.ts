@@ -196,16 +196,22 @@ class LongOutage {
     if (fault === "SidecarCrashes") this.#primary.crash();
     if (fault === "SuccessorReboots") this.#successor.powerFailure();
     if (fault === "BothReboot") for (const each of pair) each.powerFailure();
-    if (fault === "PrimaryIsOlderCopy") await this.#replaceByCopy(this.#primary);
+    if (fault === "PrimaryIsOlderCopy" || fault.startsWith("OlderCopy")) {
+      await this.#replaceByCopy(this.#primary);
+    }
     if (fault === "SuccessorIsOlderCopy") await this.#replaceByCopy(this.#successor);
     for (const each of pair) each.start();
     await this.#stage.pass(WATCH_MS);
     if (fault === "SizeLimit" || fault === "AgeLimit") await this.#expectLimit();
+    if (fault === "OlderCopySeesBucketBriefly") await this.#letCopyGoFirst();
+    // The copy then can't become a standby, and would end the epoch in the background.
+    if (fault === "OlderCopyIsFull") this.#primary.disk.fault = "Full";
 
     this.#setBucket(cluster.machines, "Back");
     const before = cluster.rowChecker.acknowledgements;
     const isBack = (): boolean => cluster.rowChecker.acknowledgements > before + 1;
     await this.#context.until("rows are acknowledged again", 2 * REPLACEMENT_MS, isBack);
+    this.#primary.disk.fault = undefined;
   }
 
   /** Lets both owners lose power, and gives one of them its tail of ten seconds earlier. */
@@ -215,6 +221,16 @@ class LongOutage {
     await this.#expectService(10_000);
     for (const each of [this.#primary, this.#successor]) each.powerFailure();
     faults?.rollBack(machine);
+  }
+
+  /** Only the copy gets the bucket, twice for less than its wait. It must not add those times up. */
+  async #letCopyGoFirst(): Promise<void> {
+    this.#setBucket([this.#primary], "Back");
+    await this.#stage.pass(WATCH_MS / 2);
+    this.#setBucket([this.#primary], "Away");
+    await this.#stage.pass(WATCH_MS);
+    this.#setBucket([this.#primary], "Back");
+    await this.#stage.pass(WATCH_MS / 3);
   }
 
   /** At its limit, the backlog stops growing, and writes wait. */

@@ -33,6 +33,8 @@ export const losses = [
   "BothReboot",
   "PrimaryIsOlderCopy",
   "SuccessorIsOlderCopy",
+  "OlderCopyIsFull",
+  "OlderCopySeesBucketBriefly",
   "SizeLimit",
   "AgeLimit",
 ] as const;

@@ -8,6 +8,10 @@ import type { LastPiece } from "../tail/named-tails.ts";
 const WAIT_LEASES = 4;
 /** How many leases the other owner has to report its tail, once the bucket is back. */
 const REPORT_LEASES = 3;
+/** A waiting member repeats its report after this many leases, to see that the bucket takes it. */
+const REPEAT_LEASES = 1 / 2;
+/** A longer gap between two reports may hide an outage, in which the other owner could do nothing. */
+const GAP_LEASES_MAX = 2;
 
 export interface TailComparisonDeps {
   readonly clock: Clock;
@@ -28,9 +32,11 @@ interface Report {
   readonly piece: number;
   /** The log's last slot at that time. Both owners store and look for reports under it. */
   slot?: number;
-  /** Until when this member yields (monotonic). */
-  untilMs: number;
-  isShorter?: true;
+  /** For how many leases this member yields while the bucket takes its reports. */
+  waitLeases: number;
+  /** When that wait began, and when the bucket last took a report (monotonic). */
+  sinceMs: number;
+  storedMs: number;
 }
 
 /**
@@ -49,39 +55,58 @@ export class TailComparison {
 
   /** Returns whether this member must still leave the release after `last` to the other owner. */
   yields(last: EntryHeader | undefined): boolean {
-    const { connection, untilMs = -Infinity } = this.#reported ?? {};
-    return connection === last?.successor?.connection && this.#deps.clock.monotonicMs() < untilMs;
+    const { clock, leaseMs } = this.#deps;
+    const reported = this.#reported;
+    if (reported === undefined || reported.connection !== last?.successor?.connection) return false;
+    return (
+      reported.waitLeases > 0 &&
+      clock.monotonicMs() < reported.sinceMs + reported.waitLeases * leaseMs
+    );
   }
 
   /**
-   * Reports this member's tail once per entry, and with `mayBeCopy` looks for a longer one. Throws
-   * the errors of the bucket and of `readLastPiece`.
+   * Reports this member's tail, and with `mayBeCopy` looks for a longer one. Throws the errors of
+   * the bucket and of `readLastPiece`.
    */
   async update(own: OwnTail, mayBeCopy: boolean, signal: AbortSignal): Promise<void> {
-    const { clock, leaseMs, logger, answers } = this.#deps;
+    const { clock, logger, answers } = this.#deps;
     const { connection = "", tails, detectionMs = 0 } = own.last.successor ?? {};
     if (this.#reported?.connection !== connection) {
       const { number: piece, aheadMs } = await own.readLastPiece();
       // Without an outage, the log reveals an older copy, and nobody has to wait.
-      const waits = mayBeCopy && aheadMs > detectionMs;
-      const untilMs = waits ? clock.monotonicMs() + REPORT_LEASES * leaseMs : -Infinity;
-      this.#reported = { connection, piece, untilMs };
+      const waitLeases = mayBeCopy && aheadMs > detectionMs ? REPORT_LEASES : 0;
+      this.#reported = { connection, piece, waitLeases, sinceMs: Infinity, storedMs: -Infinity };
     }
 
     const reported = this.#reported;
-    const { slot } = own.last;
-    if (reported.slot !== slot && reported.piece > (tails?.logged ?? 0)) {
-      await answers.reportTail(slot, connection, reported.piece, signal);
-    }
-    reported.slot = slot;
-    if (!mayBeCopy || reported.isShorter) return;
-    const longest = await answers.longestTail(slot, connection, signal);
+    await this.#report(reported, own.last, signal);
+    if (!mayBeCopy || reported.waitLeases === WAIT_LEASES) return;
+    const longest = await answers.longestTail(own.last.slot, connection, signal);
     if (longest <= Math.max(reported.piece, tails?.logged ?? 0)) return;
-    reported.isShorter = true;
-    reported.untilMs = clock.monotonicMs() + WAIT_LEASES * leaseMs;
+    reported.waitLeases = WAIT_LEASES;
+    reported.sinceMs = clock.monotonicMs();
     logger.warn(
       { piece: reported.piece, longest },
       "The other tail has later writes than this member's, so its owner goes first",
     );
+  }
+
+  /**
+   * Stores the report once per entry if the log lacks a piece, and again and again while this
+   * member has a wait. That wait begins anew after an outage, even one in which the log could be
+   * read.
+   */
+  async #report(reported: Report, last: EntryHeader, signal: AbortSignal): Promise<void> {
+    const { clock, leaseMs, answers } = this.#deps;
+    const isNew =
+      reported.slot !== last.slot && reported.piece > (last.successor?.tails?.logged ?? 0);
+    const isDue = clock.monotonicMs() - reported.storedMs >= REPEAT_LEASES * leaseMs;
+    if (!isNew && !(reported.waitLeases > 0 && isDue)) return;
+
+    await answers.reportTail(last.slot, reported.connection, reported.piece, signal);
+    const nowMs = clock.monotonicMs();
+    if (nowMs - reported.storedMs > GAP_LEASES_MAX * leaseMs) reported.sinceMs = nowMs;
+    reported.storedMs = nowMs;
+    reported.slot = last.slot;
   }
 }

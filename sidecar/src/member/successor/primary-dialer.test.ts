@@ -33,3 +33,30 @@ test.each([
   dialer.end();
   world.close();
 });
+
+test("a stored connection that is sealed before its first ping makes way for a new one", async () => {
+  const world = new World(15_000);
+  const { clock } = world.machine("standby").start();
+  const deps = {
+    clock,
+    logger: silent,
+    random: new SystemRandom(),
+    network: { connect: () => Promise.reject(new Error("refused")) },
+    isReady: () => true,
+    isWithholding: () => false,
+    onForgotten: () => {},
+  };
+  const dialer = new PrimaryDialer(
+    { detectionMs: 5000 } as SuccessorConfig,
+    { to: {}, self: {}, resumed: { connection: "stored", hello: {} } } as DialTarget,
+    deps as unknown as PrimaryDialerDeps,
+  );
+  await world.pass(60_000);
+  expect(dialer.current?.id).toBe("stored");
+
+  dialer.current?.seal();
+  await world.pass(1000);
+  expect(dialer.current).toBeUndefined();
+  dialer.end();
+  world.close();
+});
