@@ -196,10 +196,12 @@ class LongOutage {
     if (fault === "SidecarCrashes") this.#primary.crash();
     if (fault === "SuccessorReboots") this.#successor.powerFailure();
     if (fault === "BothReboot") for (const each of pair) each.powerFailure();
-    if (fault === "PrimaryIsOlderCopy" || fault.startsWith("OlderCopy")) {
+    if (fault === "PrimaryIsOlderCopy" || fault === "OlderCopyIsFull") {
       await this.#replaceByCopy(this.#primary);
     }
-    if (fault === "SuccessorIsOlderCopy") await this.#replaceByCopy(this.#successor);
+    if (fault === "SuccessorIsOlderCopy" || fault === "OlderCopySeesBucketBriefly") {
+      await this.#replaceByCopy(this.#successor);
+    }
     for (const each of pair) each.start();
     await this.#stage.pass(WATCH_MS);
     if (fault === "SizeLimit" || fault === "AgeLimit") await this.#expectLimit();
@@ -225,11 +227,11 @@ class LongOutage {
 
   /** Only the copy gets the bucket, twice for less than its wait. It must not add those times up. */
   async #letCopyGoFirst(): Promise<void> {
-    this.#setBucket([this.#primary], "Back");
+    this.#setBucket([this.#successor], "Back");
     await this.#stage.pass(WATCH_MS / 2);
-    this.#setBucket([this.#primary], "Away");
+    this.#setBucket([this.#successor], "Away");
     await this.#stage.pass(WATCH_MS);
-    this.#setBucket([this.#primary], "Back");
+    this.#setBucket([this.#successor], "Back");
     await this.#stage.pass(WATCH_MS / 3);
   }
 
