@@ -41,7 +41,9 @@ const withoutBasicTests = globSync(
   [
     "e2e/cluster/node-faults.cluster.test.ts",
     "e2e/scenarios/full/*.test.ts",
+    "e2e/scenarios/adopt/adopt.cluster.test.ts",
     "e2e/kind/*.test.ts",
+    "e2e/release/{npm,release.kube}.test.ts",
     "e2e/scenarios/{third-party,outages,changes}.cluster.test.ts",
     "e2e/cli/{damaged-history,shared-outage,backup-store-full,upgrade}.test.ts",
     "e2e/cli/{strangers,peer-strangers,different-users,crash-dumps,silent-dns}.test.ts",

@@ -1,8 +1,11 @@
 import { test } from "@jest/globals";
+import { casesOfTurn } from "../../../e2e/tools/all-tests.ts";
 import { simulate } from "../simulation.ts";
 import { inStreamingCell, streamingCells } from "./streaming-table.ts";
 
-test.each(streamingCells.map((cell, index) => ({ ...cell, seed: index + 1 })))(
+const cells = streamingCells.map((cell, index) => ({ ...cell, seed: index + 1 }));
+
+test.each(casesOfTurn(cells, 5))(
   "writes without a barrier are shipped in time, with few PUTs ($files, tails: $tails, a write every $writeEveryMs ms)",
   async ({ seed, ...cell }) => {
     const bug = inStreamingCell(cell);

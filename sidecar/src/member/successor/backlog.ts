@@ -6,6 +6,11 @@ import { costOf, type Piece } from "../tail/tail.ts";
 const MARK_EVERY_MS = 1000;
 /** The write rate is averaged over about this many marks. */
 const RATE_MARKS = 60;
+/**
+ * An older backlog is uploaded from the tail alone. A small piece can take twenty times its size in
+ * memory, because it keeps the buffer pool that it was allocated from.
+ */
+const IN_MEMORY_MS_MAX = 15_000;
 
 /** The start of a run of pieces that were made within `MARK_EVERY_MS`. */
 interface Mark {
@@ -33,8 +38,8 @@ interface Decoded {
 }
 
 /**
- * The pieces for one successor that the log lacks. Only the newest ones stay in memory, which is
- * all of them while the bucket works. Older ones must be read from the primary's own tail.
+ * The pieces for one successor that the log lacks. They stay in memory while the bucket works.
+ * After an outage, they must be read from the primary's own tail.
  */
 export class Backlog {
   readonly #clock: Clock;
@@ -112,7 +117,8 @@ export class Backlog {
     this.#addedBytes += decoded.bytes;
     this.#inMemory.set(piece.number, decoded);
     this.#memoryBytes += decoded.bytes;
-    while (this.#memoryBytes > this.#memoryBytesMax && this.#oldestInMemory <= this.synced) {
+    const bytesMax = this.ageMs > IN_MEMORY_MS_MAX ? 0 : this.#memoryBytesMax;
+    while (this.#memoryBytes > bytesMax && this.#oldestInMemory <= this.synced) {
       this.#forgetOldest();
     }
   }
