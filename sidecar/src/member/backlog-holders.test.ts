@@ -36,6 +36,15 @@ async function write(row = "row"): Promise<void> {
   await world.settle(primary.member.barrier(never), 5000);
 }
 
+/** Ends an outage whose backlog takes several leases to upload. */
+async function beginUpload(): Promise<void> {
+  await beginOutage();
+  for (let count = 0; count < 400; count++) await write("row".repeat(100));
+  world.log.latencyMs = 200;
+  world.log.cutOff.clear();
+  await world.pass(1000);
+}
+
 function restartSuccessor(error: Error): void {
   successor.crash();
   successor.connectError = error;
@@ -57,17 +66,42 @@ test("the primary and its successor hold a backlog only because of an outage", a
 });
 
 test("both hold the backlog until its upload has ended, however long that takes", async () => {
-  await beginOutage();
-  for (let count = 0; count < 400; count++) await write("row".repeat(100));
-  world.log.latencyMs = 200;
-  world.log.cutOff.clear();
-
+  await beginUpload();
   const sinceMs = world.scheduler.nowMs;
   while (primary.member.holdsBacklog()) {
     expect(successor.member.holdsBacklog()).toBe(true);
     await world.pass(100);
   }
   expect(world.scheduler.nowMs - sinceMs).toBeGreaterThan(2 * world.leaseMs);
+});
+
+test("a successor that is stopped during the upload stays until it is dropped", async () => {
+  await beginUpload();
+  successor.stop.abort();
+  while (world.successor === successor) {
+    expect(primary.master.isPaused).toBe(false);
+    await world.pass(100);
+  }
+  await world.until(() => successor.end !== undefined, 1000);
+});
+
+test.each([
+  ["an outage", beginOutage],
+  ["the upload after it", beginUpload],
+])("a switchover is refused at once during %s", async (_, begin) => {
+  await begin();
+  const refused = primary.member.switchover({}, never).catch((error: Error) => error.message);
+  expect(await world.settle(refused, 10)).toMatch(/^The bucket is unavailable, or still lacks/);
+});
+
+test("the successor takes over soon after the stop of a primary that alone lacks the bucket", async () => {
+  world.log.cutOff.add(primary.name);
+  await write("acknowledged");
+  await world.pass(6000);
+  primary.write("without a barrier");
+  primary.stop.abort();
+  await world.until(() => successor.role === "Primary", 8000);
+  expect(successor.disk.rows).toEqual(["acknowledged", "without a barrier"]);
 });
 
 test("an outage doesn't excuse the master while the tails acknowledge its writes", async () => {

@@ -342,11 +342,13 @@ export class Member {
    * switchover is refused or fails. Aborting ends only the wait, not the switchover.
    */
   async switchover(request: SwitchoverRequest, signal: AbortSignal): Promise<SwitchoverResult> {
+    const pieces = this.#memory.term?.writer.pieces;
     const refusal = switchoverRefusal({
       role: this.#board.state.role,
       member: this.#config.member,
       to: request.to,
       pending: this.#switchovers.pending !== undefined || this.#undos.isRunning,
+      hasBacklog: pieces !== undefined && (pieces.isCutOff || pieces.hasLargeBacklog),
     });
     if (refusal !== undefined) throw refusal;
     return await untilAborted(this.#switchovers.begin(request).result, signal);

@@ -267,9 +267,9 @@ async function reportChangesOfWrongMaster(context: MemberContext, term: Term): P
 
 /**
  * Ends the term because this member was told to stop. It announces the stop, unless that is forced,
- * or the master is paused or doesn't run. Then it stops the master, and tries to ship its last
- * writes and to release the epoch to any standby. Returns Fencing, with End after it, which says
- * whether writes may have stayed on this disk.
+ * the bucket is unavailable, or the master is paused or doesn't run. Then it stops the master, and
+ * tries to ship its last writes and to release the epoch to any standby. Returns Fencing, with End
+ * after it, which says whether writes may have stayed on this disk.
  */
 async function stop(
   context: MemberContext,
@@ -284,7 +284,8 @@ async function stop(
     "Stopping: the master ends, its last writes are shipped, and the epoch is released",
   );
 
-  if (!forceStop.aborted && deps.master.running && !term.clock.isPaused) {
+  const isServing = deps.master.running && !term.clock.isPaused;
+  if (!forceStop.aborted && isServing && term.writer.pieces?.isCutOff !== true) {
     const mayWait = mayWaitForTables(context, term);
     // A checkpoint is free only while the master serves. Otherwise the clients would wait for it.
     const skipsCheckpoint = deps.hooks?.isMasterEvicted?.() === true;

@@ -108,6 +108,7 @@ test.each([
     member: "me",
     to: "other",
     pending: false,
+    hasBacklog: false,
   };
   expect(switchoverRefusal({ ...usual, ...facts })?.code).toBe(expected);
 });

@@ -126,6 +126,8 @@ export interface SwitchoverFacts {
   readonly to: string | undefined;
   /** Another switchover or an undo is running. */
   readonly pending: boolean;
+  /** The tails stand in for the bucket, or the writes of that time are still being uploaded. */
+  readonly hasBacklog: boolean;
 }
 
 /** Returns why a switchover can't start, or undefined if it can. */
@@ -141,6 +143,13 @@ export function switchoverRefusal(facts: SwitchoverFacts): MetaMasterError | und
   }
   if (to === member) {
     return new MetaMasterError("AlreadyPrimary", `Member ${member} is already the primary.`);
+  }
+  if (facts.hasBacklog) {
+    return new MetaMasterError(
+      "SwitchoverRefused",
+      "The bucket is unavailable, or still lacks the writes of an outage. A standby needs all of them to take over.",
+      { hint: "Try again when `metamaster status` shows no backlog." },
+    );
   }
   return undefined;
 }

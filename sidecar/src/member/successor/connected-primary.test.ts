@@ -46,7 +46,7 @@ function world() {
   const arrive = (message: PeerMessage): void => state.receiver?.message(encodeMessage(message));
   const oldPing = { type: "Ping", detectionMs: named.detectionMs } as const;
   const ping = (): void =>
-    arrive({ ...oldPing, primary: { mayBeCutOff: false, hasBacklog: false, isBlocked: false } });
+    arrive({ ...oldPing, primary: { mayBeCutOff: false, isUploading: false, isBlocked: false } });
   return { clock, oldPing, resume, answers, state, sync, primary, arrive, ping };
 }
 

@@ -47,8 +47,8 @@ const standbySchema = z.object({
 const primarySchema = z.object({
   /** The primary's entries are failing or late. */
   mayBeCutOff: z.boolean(),
-  /** The bucket is unavailable, or still lacks the writes of an outage. */
-  hasBacklog: z.boolean(),
+  /** The bucket works, but still lacks the writes of an outage. */
+  isUploading: z.boolean(),
   /** The primary's clients are waiting for a slow barrier. */
   isBlocked: z.boolean(),
 });

@@ -197,6 +197,12 @@ export class PieceQueue implements PieceWriter {
     return backlog !== undefined && open !== undefined && backlog.bytes > open.limit.usualBytes;
   }
 
+  /** Whether the tails stand in for a bucket that has taken no entry for some seconds. */
+  get isCutOff(): boolean {
+    const waitedMs = this.#deps.clock.monotonicMs() - this.#progressMs;
+    return this.hasTails && this.#appends > 0 && waitedMs >= STALLED_MS;
+  }
+
   /** Whether there is an early sign that the bucket is unavailable for this primary. */
   get mayBeCutOff(): boolean {
     return this.#isStalledFor(DOUBTFUL_MS);

@@ -63,6 +63,8 @@ export class PrimaryLink {
   #doubtMs = -Infinity;
   /** When a ping last said that the tails stand in for the bucket, or soon may. */
   #backlogMs = -Infinity;
+  /** When a ping last said that the primary is uploading a backlog. */
+  #uploadingMs = -Infinity;
   /** The connection whose naming is on the disk, or is being written. */
   #stored: string | undefined;
   #isStopping = false;
@@ -202,20 +204,22 @@ export class PrimaryLink {
   }
 
   /**
-   * Asks the primary for another successor, and waits up to `failover.detection` for the drop. If
+   * Asks the primary for another successor, and waits up to `failover.detection` for the drop. It
+   * waits longer while the primary uploads a backlog, because the drop comes only after that. If
    * the bucket seems unavailable, this member stays the successor, so that its next process can
    * resume. Never rejects.
    */
   async stop(forceStop: AbortSignal): Promise<void> {
-    const { clock } = this.#deps;
+    const { clock, logger } = this.#deps;
     const { current } = this;
     this.#isStopping = true;
     if (current?.pingedMs !== undefined) {
-      const limit = { clock, ms: this.#config.successor.detectionMs, signal: forceStop };
+      const ms = this.#config.successor.detectionMs;
+      const hasProgressed = (): boolean => clock.monotonicMs() - this.#uploadingMs < ms;
+      if (hasProgressed()) logger.info({}, "Stopping once the primary has uploaded its backlog");
+      const limit = { clock, ms, signal: forceStop, hasProgressed, what: "leaving" };
       // Without an answer, the primary is gone or can't write the drop.
-      await withDeadline({ ...limit, what: "leaving" }, () => current.closed).catch(
-        () => undefined,
-      );
+      await withDeadline(limit, () => current.closed).catch(() => undefined);
     }
 
     if (current !== undefined && current.mayResume && this.#stored === current.id) {
@@ -255,10 +259,11 @@ export class PrimaryLink {
     const nowMs = this.#deps.clock.monotonicMs();
     this.#ping = { ...ping, atMs: nowMs };
     this.#grantedMs = nowMs;
-    const { mayBeCutOff = false, hasBacklog = false } = ping.primary ?? {};
+    const { mayBeCutOff = false, isUploading = false } = ping.primary ?? {};
     if (mayBeCutOff) this.cutOffMs = nowMs;
-    if (mayBeCutOff || hasBacklog) this.#backlogMs = nowMs;
-    if (mayBeCutOff || hasBacklog || this.host?.isLogLate() === true) this.#doubtMs = nowMs;
+    if (isUploading) this.#uploadingMs = nowMs;
+    if (mayBeCutOff || isUploading) this.#backlogMs = nowMs;
+    if (mayBeCutOff || isUploading || this.host?.isLogLate() === true) this.#doubtMs = nowMs;
     this.host?.onPing(ping);
 
     const naming = this.#dialer?.naming;

@@ -39,7 +39,7 @@ export interface SuccessionDeps extends Omit<
     | "appendAnything"
     | "hasTails"
     | "hasLargeBacklog"
-    | "isBehind"
+    | "isCutOff"
     | "mayBeCutOff"
     | "status"
   >;
@@ -123,7 +123,7 @@ export class Succession {
         },
         state: () => ({
           mayBeCutOff: deps.pieces.mayBeCutOff,
-          hasBacklog: deps.pieces.isBehind,
+          isUploading: deps.pieces.hasLargeBacklog && !deps.pieces.isCutOff,
           isBlocked: deps.isBlocked(),
         }),
         successor: () => this.#named?.standby,

@@ -234,6 +234,20 @@ test("rounds in an outage retain no WAL, and don't each wait for the log", async
   expect(bench.gaps).toEqual([]);
 });
 
+test("the lag keeps the age of the outage while extra files reach only the tails", async () => {
+  await startWithTails();
+  beginOutage("Known");
+  await database.put();
+  await bench.barrier();
+  await sleep(300);
+  const before = bench.shipper.status.durableLagSeconds;
+  await grow("text.log", 2, 10 * KIB);
+  expect(bench.shipper.status.durableLagSeconds).toBeGreaterThan(before);
+
+  await endOutage();
+  await bench.until(() => bench.shipper.status.durableLagSeconds === 0);
+});
+
 test("a checkpoint that the bucket refuses fails no barrier", async () => {
   await startWithTails();
   beginOutage("Denied");

@@ -95,6 +95,8 @@ export class PrimaryShipper implements Shipper {
   readonly #coveredSaver: CoveredSaver;
   readonly #storedRounds: StoredRounds;
   readonly #lag = new Lag();
+  /** The totals of the extra files' lag that rounds have shipped, and that the bucket has. */
+  readonly #extraBytes = { shipped: 0, stored: 0 };
   /**
    * For each round that is not acknowledged yet, oldest first: the earliest monotonic time at which
    * its data may have been written.
@@ -712,11 +714,14 @@ export class PrimaryShipper implements Shipper {
     shipped: DurableCut,
     round: { readonly wallMs: number; readonly remember: (cut: DurableCut) => void },
   ): Promise<void> {
-    const extraBytes = this.#files.extraFiles.takeLag();
+    this.#extraBytes.shipped += this.#files.extraFiles.takeLag();
+    const extraBytes = this.#extraBytes.shipped;
     const manifests = this.#required.cause ? undefined : this.#files.coveredManifests;
     const { wallMs } = round;
     const { extraFiles } = shipped.cut;
     this.#storedRounds.whenStored(() => {
+      this.#lag.recordSettled(extraBytes - this.#extraBytes.stored);
+      this.#extraBytes.stored = extraBytes;
       this.#saver.recordShippedThrough(wallMs, extraFiles);
       if (manifests !== undefined) this.#coveredSaver.recordCovered(manifests);
     });
@@ -725,7 +730,6 @@ export class PrimaryShipper implements Shipper {
       this.#unacknowledgedSinceMs.push(this.#pacer.unseenSinceMs);
       await this.#appendQueue.acknowledged();
       this.#unacknowledgedSinceMs.shift();
-      this.#lag.recordSettled(extraBytes);
       round.remember(shipped);
       if (callers.length > 0) this.#groupCommit.recordAnswered(callers.length);
       resolveAll(callers, this.#answerOf(shipped));

@@ -418,7 +418,7 @@ test("a primary closes the connections of a later standby, and says why once", a
     network,
     isOfMember: async () => true,
     isProtected: () => false,
-    state: () => ({ mayBeCutOff: false, hasBacklog: false, isBlocked: false }),
+    state: () => ({ mayBeCutOff: false, isUploading: false, isBlocked: false }),
     mayRenew: () => true,
     successor: () => undefined,
     mayLeadByGrant: () => false,

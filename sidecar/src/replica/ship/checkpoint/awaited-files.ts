@@ -104,13 +104,18 @@ export class AwaitedFiles {
     const what = isBehind
       ? `New writes wait for the bucket although there is a successor, because the primary must first upload ${files}.`
       : `New writes need more than ${WAIT_SECONDS_MAX} s to become durable, because the primary must first upload ${files}.`;
+    const exclusion =
+      "If a failover doesn't need the file, add it to `exclude`, or create it outside the data directory.";
+    const extraFileHint = isBehind
+      ? `Make the bucket available again, because removing the file doesn't end this wait. ${exclusion}`
+      : exclusion;
     return new MetaMasterError(
       "WritesDelayed",
       `${what} Until then barriers wait, and a failover loses the writes that had none.`,
       {
         hint: this.#tableSizes.has(file.path)
           ? "The master has made a change that needs its new tables, such as an ingestion, a new column family or a compaction with a filter. Make the bucket available again."
-          : "If a failover doesn't need the file, add it to `exclude`, or create it outside the data directory.",
+          : extraFileHint,
       },
     );
   }
