@@ -21,7 +21,7 @@ jobs:
           - make all-tests SUITES="timing cluster"
           - make damage
           - make faults
-          - make outages models
+          - make outages long-outage models
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # The same container as for the system tests in ci.yml.

@@ -36,10 +36,13 @@ async function write(row = "row"): Promise<void> {
   await world.settle(primary.member.barrier(never), 5000);
 }
 
-/** Ends an outage whose backlog takes several leases to upload. */
+/** Ends an outage whose backlog is small, but takes several leases to upload. */
 async function beginUpload(): Promise<void> {
   await beginOutage();
-  for (let count = 0; count < 400; count++) await write("row".repeat(100));
+  for (let count = 0; count < 60; count++) {
+    await write();
+    await world.pass(11_000);
+  }
   world.log.latencyMs = 200;
   world.log.cutOff.clear();
   await world.pass(1000);
@@ -92,16 +95,6 @@ test.each([
   await begin();
   const refused = primary.member.switchover({}, never).catch((error: Error) => error.message);
   expect(await world.settle(refused, 10)).toMatch(/^The bucket is unavailable, or still lacks/);
-});
-
-test("the successor takes over soon after the stop of a primary that alone lacks the bucket", async () => {
-  world.log.cutOff.add(primary.name);
-  await write("acknowledged");
-  await world.pass(6000);
-  primary.write("without a barrier");
-  primary.stop.abort();
-  await world.until(() => successor.role === "Primary", 8000);
-  expect(successor.disk.rows).toEqual(["acknowledged", "without a barrier"]);
 });
 
 test("an outage doesn't excuse the master while the tails acknowledge its writes", async () => {

@@ -348,7 +348,7 @@ export class Member {
       member: this.#config.member,
       to: request.to,
       pending: this.#switchovers.pending !== undefined || this.#undos.isRunning,
-      hasBacklog: pieces !== undefined && (pieces.isCutOff || pieces.hasLargeBacklog),
+      hasBacklog: pieces?.isCutOff === true || pieces?.status?.isUploading === true,
     });
     if (refusal !== undefined) throw refusal;
     return await untilAborted(this.#switchovers.begin(request).result, signal);

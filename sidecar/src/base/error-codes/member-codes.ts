@@ -217,8 +217,8 @@ export const memberErrorCodes = {
   SwitchoverRefused: {
     kind: "conflict",
     meaning:
-      "The switchover did not start, because another one or a restore is running, or because no standby that could take over answers.",
-    remedy: "Try again when `metamaster status` shows no running switchover.",
+      "The switchover did not start, because another one or a restore is running, the bucket lacks a backlog of writes, or no standby that could take over answers.",
+    remedy: "Try again when `metamaster status` shows no running switchover and no backlog.",
   },
   TailDamaged: {
     kind: "corrupt",

@@ -14,6 +14,7 @@ import {
   releaseFailed,
   releaseUnshipped,
   stopAndRelease,
+  stopMaster,
   type Handover,
 } from "../switchover/handover.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
@@ -267,9 +268,9 @@ async function reportChangesOfWrongMaster(context: MemberContext, term: Term): P
 
 /**
  * Ends the term because this member was told to stop. It announces the stop, unless that is forced,
- * the bucket is unavailable, or the master is paused or doesn't run. Then it stops the master, and
- * tries to ship its last writes and to release the epoch to any standby. Returns Fencing, with End
- * after it, which says whether writes may have stayed on this disk.
+ * or the master is paused or doesn't run. Then it stops the master, and tries to ship its last
+ * writes and to release the epoch to any standby. Returns Fencing, with End after it, which says
+ * whether writes may have stayed on this disk. If `mayLeaveToSuccessor`, it only stops the master.
  */
 async function stop(
   context: MemberContext,
@@ -285,7 +286,7 @@ async function stop(
   );
 
   const isServing = deps.master.running && !term.clock.isPaused;
-  if (!forceStop.aborted && isServing && term.writer.pieces?.isCutOff !== true) {
+  if (!forceStop.aborted && isServing && !mayLeaveToSuccessor(context, term)) {
     const mayWait = mayWaitForTables(context, term);
     // A checkpoint is free only while the master serves. Otherwise the clients would wait for it.
     const skipsCheckpoint = deps.hooks?.isMasterEvicted?.() === true;
@@ -298,14 +299,33 @@ async function stop(
   }
 
   await endSupervision();
-  const fault = diskFailure(context, term);
-  const isHanging = fault?.kind === "Hangs";
-  const isReleased = await releaseTo(context, handover, isHanging ? fault : undefined);
-  const shipped = isReleased && !isHanging && !deps.master.running;
+  let shipped = false;
+  if (mayLeaveToSuccessor(context, term)) {
+    deps.logger.warn(
+      { epoch: term.epoch },
+      "The bucket is unavailable, so this member stops without a release. Its successor has the acknowledged writes too",
+    );
+    await stopMaster(context, handover);
+  } else {
+    const fault = diskFailure(context, term);
+    const isHanging = fault?.kind === "Hangs";
+    const isReleased = await releaseTo(context, handover, isHanging ? fault : undefined);
+    shipped = isReleased && !isHanging && !deps.master.running;
+  }
 
   const reason = "stopping on request";
   term.abort(reason);
   return { to: "Fencing", reason, after: stopped(context.status, !shipped) };
+}
+
+/**
+ * Returns whether the bucket is unavailable, and a successor that still grants has all that the
+ * master has acknowledged. Waiting for the bucket would then only delay that successor, which may
+ * have it, and takes over once the pings stop.
+ */
+function mayLeaveToSuccessor({ deps }: MemberContext, term: Term): boolean {
+  const isProtected = deps.hooks?.protectsWrites?.() === true;
+  return isProtected && term.writer.pieces?.isCutOff === true && !term.clock.isPaused;
 }
 
 /**

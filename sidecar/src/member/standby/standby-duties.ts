@@ -75,7 +75,12 @@ export class StandbyDuties {
 
     const { config, deps, replication, link } = context;
     const answers = replication.standbyAnswers;
-    this.#comparison = new TailComparison({ ...deps, leaseMs: config.leaseMs, answers });
+    this.#comparison = new TailComparison({
+      ...deps,
+      ...config,
+      answers,
+      hasGranted: (last) => link.hasGranted(last),
+    });
     this.#health = new TailHealth(config, deps);
     this.#link = link;
     link.host = this.#makeHost();
@@ -319,7 +324,7 @@ export class StandbyDuties {
         rethrowFailedAssertion(error);
         return { number: 0, aheadMs: 0 };
       });
-    await this.#comparison.update({ last, readLastPiece: read }, mayBeCopy, stop);
+    await this.#comparison.update({ last, readLastPiece: read }, stop);
   }
 
   /**

@@ -8,16 +8,19 @@ import type { LastPiece } from "../tail/named-tails.ts";
 const WAIT_LEASES = 4;
 /** How many leases the other owner has to report its tail, once the bucket is back. */
 const REPORT_LEASES = 3;
-/** A waiting member repeats its report after this many leases, to see that the bucket takes it. */
+/** A waiting member sends a test PUT request after this many leases. */
 const REPEAT_LEASES = 1 / 2;
-/** A longer gap between two reports may hide an outage, in which the other owner could do nothing. */
+/** A longer gap between two of them may hide an outage, in which the other owner could do nothing. */
 const GAP_LEASES_MAX = 2;
 
 export interface TailComparisonDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly leaseMs: number;
-  readonly answers: Pick<StandbyAnswers, "reportTail" | "longestTail">;
+  readonly nonce: string;
+  readonly answers: Pick<StandbyAnswers, "reportTail" | "longestTail" | "tryPut">;
+  /** Returns whether this process is the successor that the entry names, and so is no copy. */
+  readonly hasGranted: (last: EntryHeader) => boolean;
 }
 
 /** The log's last entry, and the last piece in this member's tail. */
@@ -32,9 +35,9 @@ interface Report {
   readonly piece: number;
   /** The log's last slot at that time. Both owners store and look for reports under it. */
   slot?: number;
-  /** For how many leases this member yields while the bucket takes its reports. */
+  /** For how many leases this member yields while the bucket takes its PUT requests. */
   waitLeases: number;
-  /** When that wait began, and when the bucket last took a report (monotonic). */
+  /** When that wait began, and when the bucket last took a PUT request (monotonic). */
   sinceMs: number;
   storedMs: number;
 }
@@ -55,21 +58,22 @@ export class TailComparison {
 
   /** Returns whether this member must still leave the release after `last` to the other owner. */
   yields(last: EntryHeader | undefined): boolean {
-    const { clock, leaseMs } = this.#deps;
-    const reported = this.#reported;
-    if (reported === undefined || reported.connection !== last?.successor?.connection) return false;
-    return (
-      reported.waitLeases > 0 &&
-      clock.monotonicMs() < reported.sinceMs + reported.waitLeases * leaseMs
-    );
+    const { clock, leaseMs, hasGranted } = this.#deps;
+    const { connection, waitLeases = 0, sinceMs = 0, storedMs = 0 } = this.#reported ?? {};
+    if (last === undefined || connection !== last.successor?.connection) return false;
+    if (waitLeases === 0 || hasGranted(last)) return false;
+
+    const nowMs = clock.monotonicMs();
+    return nowMs < sinceMs + waitLeases * leaseMs || nowMs - storedMs > GAP_LEASES_MAX * leaseMs;
   }
 
   /**
-   * Reports this member's tail, and with `mayBeCopy` looks for a longer one. Throws the errors of
-   * the bucket and of `readLastPiece`.
+   * Reports this member's tail, and looks for a longer one if it may be a copy. Throws the errors
+   * of the bucket and of `readLastPiece`.
    */
-  async update(own: OwnTail, mayBeCopy: boolean, signal: AbortSignal): Promise<void> {
-    const { clock, logger, answers } = this.#deps;
+  async update(own: OwnTail, signal: AbortSignal): Promise<void> {
+    const { clock, logger, answers, hasGranted } = this.#deps;
+    const mayBeCopy = !hasGranted(own.last);
     const { connection = "", tails, detectionMs = 0 } = own.last.successor ?? {};
     if (this.#reported?.connection !== connection) {
       const { number: piece, aheadMs } = await own.readLastPiece();
@@ -92,18 +96,19 @@ export class TailComparison {
   }
 
   /**
-   * Stores the report once per entry if the log lacks a piece, and again and again while this
-   * member has a wait. That wait begins anew after an outage, even one in which the log could be
-   * read.
+   * Stores the report once per entry if the log lacks a piece. While this member has a wait, it
+   * also keeps testing the bucket, and begins the wait anew after an outage.
    */
   async #report(reported: Report, last: EntryHeader, signal: AbortSignal): Promise<void> {
-    const { clock, leaseMs, answers } = this.#deps;
+    const { clock, leaseMs, answers, nonce } = this.#deps;
     const isNew =
       reported.slot !== last.slot && reported.piece > (last.successor?.tails?.logged ?? 0);
     const isDue = clock.monotonicMs() - reported.storedMs >= REPEAT_LEASES * leaseMs;
     if (!isNew && !(reported.waitLeases > 0 && isDue)) return;
 
-    await answers.reportTail(last.slot, reported.connection, reported.piece, signal);
+    // A report is empty, so a full store may take it although it takes no entry.
+    if (isNew) await answers.reportTail(last.slot, reported.connection, reported.piece, signal);
+    else await answers.tryPut(last.slot, nonce, signal);
     const nowMs = clock.monotonicMs();
     if (nowMs - reported.storedMs > GAP_LEASES_MAX * leaseMs) reported.sinceMs = nowMs;
     reported.storedMs = nowMs;

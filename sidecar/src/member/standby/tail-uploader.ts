@@ -163,7 +163,12 @@ export class TailUploader {
     const preflight = new Preflight({ clock, replication, stop: signal });
 
     const answers = replication.standbyAnswers;
-    const comparison = new TailComparison({ ...deps, leaseMs: config.leaseMs, answers });
+    const comparison = new TailComparison({
+      ...deps,
+      ...config,
+      answers,
+      hasGranted: (header) => link.hasGranted(header),
+    });
     const turn = { headStart, comparison };
 
     let last = first;
@@ -224,7 +229,7 @@ export class TailUploader {
       election.recordEmptyPoll(sentMs);
       if (tailOwners(header).includes(config.member)) {
         await link.watchCutOff(header, { canTakeOver: false, tryPut });
-        await comparison.update(own, !link.hasGranted(header), signal);
+        await comparison.update(own, signal);
       }
 
       const nowMs = clock.monotonicMs();

@@ -78,6 +78,31 @@ test("a successor that has sent its release never grants again, even after a res
   expect([a.role, a.master.isPaused]).toEqual(["Primary", true]);
 });
 
+test.each([
+  [true, "the successor takes over after the detection time"],
+  [false, "it keeps trying to upload"],
+])(
+  "a primary that alone lacks the bucket is stopped (protected: %s), and %s",
+  async (isProtected) => {
+    a.start({}, { hooks: { protectsWrites: () => isProtected } });
+    await world.until(() => a.role === "Primary");
+    b.start();
+    await world.until(() => a.member.status.successor?.hasTails === true);
+    await world.pass(1000);
+    cutOff(a);
+    await write("first");
+    await world.pass(6000);
+
+    a.stop.abort();
+    await world.pass(7000);
+    expect([a.end !== undefined, b.role]).toEqual(
+      isProtected ? [true, "Primary"] : [false, "Standby"],
+    );
+    await world.until(() => b.role === "Primary", 120_000);
+    expect(b.disk.rows).toEqual(["first"]);
+  },
+);
+
 test("accept-loss is refused beside a pair that serves, and not advised", async () => {
   await world.startPair(a, b);
   cutOff(a, b);

@@ -28,7 +28,13 @@ function named(config: Partial<BacklogConfig> = {}, bodyBytesTarget?: number) {
   const clock = new ManualClock();
   const puts: { draft: Draft; result: PromiseWithResolvers<Appended> }[] = [];
   const sent: { logged: number; confirm: () => void }[] = [];
-  const tail = { pieces: [] as Piece[], reads: 0, capacityBytes: Infinity, isBroken: false };
+  const tail = {
+    pieces: [] as Piece[],
+    reads: 0,
+    capacityBytes: Infinity,
+    isBroken: false,
+    hangs: false,
+  };
   const unreadable: unknown[] = [];
   const writer = { bodyBytesTarget, lastError: undefined as Error | undefined };
   const put = (draft: Draft): Promise<Appended> => {
@@ -38,6 +44,7 @@ function named(config: Partial<BacklogConfig> = {}, bodyBytesTarget?: number) {
   };
   const read = async (_connection: string, after: number, bytesMax: number) => {
     if (tail.isBroken) throw new Error("bad sector");
+    if (tail.hangs) await new Promise(() => {});
     tail.reads++;
     let bytes = 0;
     const pieces = tail.pieces
@@ -239,6 +246,16 @@ test("a backlog is uploaded from the tail, whole and in order, with the times of
   const timeOf = (piece = 0): number => lastMs - 100 * (501 - piece);
   expect(puts.map(({ draft }) => draft.wallTimeMs)).toEqual(logged(puts).map(timeOf));
   expect(tail.reads).toBeGreaterThan(40);
+});
+
+test("a backlog on a disk that hangs ends the epoch", async () => {
+  const { clock, tail, unreadable, queue, store } = await inOutage(100);
+  tail.hangs = true;
+  queue.flush();
+  await store(0);
+  clock.advance(30_000);
+  await setImmediate();
+  expect(unreadable).toMatchObject([{ code: "DeadlineExceeded" }]);
 });
 
 test("a backlog that can't be read ends the epoch, and lets no entry follow", async () => {

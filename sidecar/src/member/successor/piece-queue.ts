@@ -7,6 +7,7 @@
  */
 import { assert } from "../../base/assert.ts";
 import type { Clock, Timer } from "../../base/clock.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { untilAborted } from "../../base/concurrency/scope.ts";
 import { RecentMaximum } from "../../base/recent-maximum.ts";
@@ -37,6 +38,8 @@ const WAIT_OF_AGE_MAX = 4 / 5;
 const BATCHES_MAX = 2;
 /** How often a waiting write looks for room, which also depends on time and on the disks. */
 const ROOM_CHECK_MS = 100;
+/** No entry can pass the backlog, not even a release, so a disk that hangs must end the epoch. */
+const READ_MS_MAX = 30_000;
 
 export interface PieceQueueDeps {
   readonly clock: Clock;
@@ -429,11 +432,10 @@ export class PieceQueue implements PieceWriter {
     const { backlog, successor } = naming;
     this.#isReading = true;
     try {
-      const { tail } = this.#deps;
-      const { pieces } = await tail.read(
-        successor.connection,
-        backlog.batched,
-        this.#batchBytesMax,
+      const { clock, tail } = this.#deps;
+      const { pieces } = await withDeadline(
+        { clock, ms: READ_MS_MAX, what: "reading the backlog" },
+        () => tail.read(successor.connection, backlog.batched, this.#batchBytesMax),
       );
       assert(pieces[0]?.number === backlog.batched + 1, "a tail lacks a piece that it has synced");
       this.#startBatch(naming, through, pieces);

@@ -35,13 +35,7 @@ export interface SuccessionDeps extends Omit<
   readonly writer: Pick<LogWriter, "append" | "epoch" | "lastSentMs">;
   readonly pieces: Pick<
     PieceQueue,
-    | "begin"
-    | "appendAnything"
-    | "hasTails"
-    | "hasLargeBacklog"
-    | "isCutOff"
-    | "mayBeCutOff"
-    | "status"
+    "begin" | "appendAnything" | "hasTails" | "hasLargeBacklog" | "mayBeCutOff" | "status"
   >;
   readonly tail: Tail;
   /**
@@ -123,7 +117,7 @@ export class Succession {
         },
         state: () => ({
           mayBeCutOff: deps.pieces.mayBeCutOff,
-          isUploading: deps.pieces.hasLargeBacklog && !deps.pieces.isCutOff,
+          isUploading: deps.pieces.status?.isUploading === true,
           isBlocked: deps.isBlocked(),
         }),
         successor: () => this.#named?.standby,

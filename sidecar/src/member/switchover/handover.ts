@@ -8,7 +8,6 @@
  *
  * A primary that can't ship uses `releaseUnshipped` as its last step instead.
  */
-import { rethrowFailedAssertion } from "../../base/assert.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
 import { watchShipping, watchUploads } from "./handover-progress.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
@@ -209,8 +208,8 @@ export async function stopMaster(
 
 /**
  * Ships the last writes of a stopped master, appends the release, and tells the election. Returns
- * true on success. Logs why and returns false if that fails or stalls, or is left to the successor,
- * but rejects if leadership is lost.
+ * true on success. Logs an error and returns false if that fails or stalls, but rejects if
+ * leadership is lost.
  *
  * `wasRunning` says that the master was stopped and has not crashed (see `Shipper.finish`). Once
  * `hurry` aborts, the shipping gets only two more seconds.
@@ -224,14 +223,6 @@ export async function shipAndRelease(
   const { deps } = context;
   const { term, to, failed } = handover;
   term.signal.throwIfAborted();
-  if (await mayLeaveToSuccessor(context, term)) {
-    deps.logger.warn(
-      { epoch: term.epoch },
-      "The bucket is unavailable, so this member ends its term without a release. Its successor has the acknowledged writes too",
-    );
-    handover.lap("shipMs");
-    return false;
-  }
 
   const isShipping = watchShipping(term);
   const hasProgressed = (): boolean => {
@@ -259,23 +250,6 @@ export async function shipAndRelease(
     return false;
   } finally {
     handover.lap("shipMs");
-  }
-}
-
-/**
- * Returns whether the bucket is unavailable, and the tails have all that a stopped master has
- * acknowledged. It first ships the last writes to them. Waiting for the bucket would then only
- * delay a successor that can reach it, because that takes over once the pings stop.
- */
-async function mayLeaveToSuccessor({ deps }: HandoverDeps, term: Term): Promise<boolean> {
-  if (term.writer.pieces?.isCutOff !== true) return false;
-  try {
-    const limit = { clock: deps.clock, ms: forcedGraceMs, signal: term.signal };
-    await withDeadline({ ...limit, what: "shipping to the tails" }, (signal) => term.ship(signal));
-    return true;
-  } catch (error) {
-    rethrowFailedAssertion(error);
-    return deps.hooks?.protectsWrites?.() === true;
   }
 }
 
