@@ -66,7 +66,8 @@ class Writer {
   }
 
   async #run(client: RowClient): Promise<void> {
-    for (let row = 1; this.#isWriting; row++) {
+    while (this.#isWriting) {
+      const row = this.acknowledged.length + 1;
       if (!(await client.write(row))) throw new Error(`The master has not taken row ${row}.`);
       this.acknowledged.push(row);
       const nowMs = performance.now();

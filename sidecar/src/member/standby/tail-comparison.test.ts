@@ -9,13 +9,14 @@ const successor = { connection: "c", detectionMs: 5000, tails: { logged: 1 } };
 const last = { slot: 7, successor } as EntryHeader;
 const own = { last, readLastPiece: async () => ({ number: 90, aheadMs: 60_000 }) };
 
+async function put(works: boolean): Promise<void> {
+  if (!works) throw new Error("refused");
+}
+
 /** A rebooted owner with a backlog of a minute. */
 function owner() {
   const clock = new ManualClock();
   const state = { takes: "All" as "All" | "OnlyEmpty" | "Nothing", hasGranted: false };
-  const put = async (works: boolean): Promise<void> => {
-    if (!works) throw new Error("refused");
-  };
   const answers = {
     reportTail: () => put(state.takes !== "Nothing"),
     tryPut: () => put(state.takes === "All"),
