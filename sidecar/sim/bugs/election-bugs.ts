@@ -280,7 +280,7 @@ export function countLeaseFromResponse(): PlantedBug {
 /** The timestamps in the Lease are compared with the local wall clock. */
 export function trustLeaseTimestamps(): PlantedBug {
   return {
-    adjust: (profile) => byLease(profile, { clock: 3, partition: 1 }),
+    adjust: (profile) => byLease(withoutSuccessor(profile), { clock: 3, partition: 1 }),
     holderCheck: (holderCheck, store, { clock, leaseMs }) => ({
       ...holderCheck,
       hasEnded: async (_holder, signal) => {

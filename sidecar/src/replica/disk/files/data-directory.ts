@@ -1,3 +1,4 @@
+import { basename, dirname } from "node:path";
 import { inSlices } from "../../../base/concurrency/slices.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { DirectoryEntry, FileStat, FileSystem } from "../../../base/file-system.ts";
@@ -379,6 +380,11 @@ function belongsToRocksDb(name: string, use: DirectoryUse | undefined): boolean 
   if (use === undefined) return false;
   const type = parseFileName(name)?.type;
   return use === "database" ? type !== undefined : type === "wal";
+}
+
+/** Returns whether the file at this absolute path is one of RocksDB's in one of these databases. */
+export function belongsToDatabase(local: string, databases: readonly DatabaseLocation[]): boolean {
+  return belongsToRocksDb(basename(local), usesOf(databases).get(dirname(local)));
 }
 
 /** Maps the main, WAL and archive directories of the databases to what RocksDB keeps there. */

@@ -1,4 +1,4 @@
-import { unlinkSync, writeFileSync } from "node:fs";
+import { renameSync, unlinkSync, writeFileSync } from "node:fs";
 import { afterEach, expect, test } from "@jest/globals";
 import { barriersOnly } from "../testing/barriers-only.ts";
 import { bench, openDatabase } from "../testing/bench-fixture.ts";
@@ -25,4 +25,22 @@ test.each([
   expect(await isInLog()).toBe(isKept);
   await database.reopen();
   expect(await isInLog()).toBe(false);
+});
+
+test("extra files that become an unopened database leave the log under their old names", async () => {
+  const database = await openDatabase({ config: barriersOnly });
+  await database.put();
+  const current = `${bench.directory}/db/CURRENT`;
+  const logged = async (): Promise<string[]> => {
+    await bench.barrier().catch(() => undefined);
+    return [...bench.fileSet().files.keys()].filter((file) => file.endsWith("db/IDENTITY"));
+  };
+  renameSync(current, `${bench.directory}/aside`);
+  bench.start();
+  expect(await logged()).toEqual(["@extra/db/IDENTITY"]);
+
+  renameSync(`${bench.directory}/aside`, current);
+  await bench.shipper.inherited.record();
+  // A later removal of the old name would delete the database's file on every standby.
+  expect(await logged()).toEqual(["db/IDENTITY"]);
 });

@@ -18,7 +18,7 @@ import { sha256Hex } from "../../../base/sha256.ts";
 import { EXTRA_FILES } from "../../../log/format/database-name.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { databaseIgnored, declaredIn } from "../../disk/database/declared-databases.ts";
-import type { DataListing } from "../../disk/files/data-directory.ts";
+import { belongsToDatabase, type DataListing } from "../../disk/files/data-directory.ts";
 import {
   directoriesOf,
   relativeTo,
@@ -252,13 +252,15 @@ export class InheritedDatabases {
    * deleted together with it.
    *
    * A recursive deletion may reach CURRENT last. So the files in a database's own directory are
-   * kept until the master opens that database.
+   * kept until the master opens that database. A file that has become part of a database is never
+   * kept, because the later removal of its old name would delete it on the standbys.
    */
   keepsExtraFile(path: string): boolean {
     if (!this.#olderFiles.has(path)) return false;
     const directory = posix.dirname(path);
     const isInUnopened = this.#unopened.has(directory) && !this.#matchesPattern(directory);
-    return isInUnopened || this.#removed().length > 0;
+    if (!isInUnopened && this.#removed().length === 0) return false;
+    return !belongsToDatabase(posix.join(this.#layout.dataDirectory, path), this.#deps.databases());
   }
 
   /**
