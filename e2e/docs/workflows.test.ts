@@ -11,7 +11,7 @@ function makeTargetsOf(path: string): string[] {
 }
 
 /** These take too long for .ci/run, so only the scheduled workflow calls them. */
-const LONG_TARGETS = ["all-tests", "damage", "faults", "outages", "models"];
+const LONG_TARGETS = ["all-tests", "damage", "faults", "long-outage", "outages", "models"];
 
 test("the GitHub workflows call only make targets that CI also runs, and the long ones", () => {
   const tested = new Set([".ci/run", "e2e/release/release.kube.test.ts"].flatMap(makeTargetsOf));
