@@ -352,7 +352,9 @@ class LongOutage {
   /** The primary's status says since when writes are on two disks only. */
   #expectReport(): void {
     const { ageSeconds = 0, isUploading } = this.#primary.member?.status.successor?.backlog ?? {};
-    if (isUploading === false && 1000 * ageSeconds > lengthsMs[this.#cell.length] - 5000) return;
+    // A machine's clock may be slow by a thousandth.
+    const leastMs = 0.999 * lengthsMs[this.#cell.length] - 5000;
+    if (isUploading === false && 1000 * ageSeconds > leastMs) return;
     throw new Violation("BacklogIsReported", `its age is ${ageSeconds} s: ${this.#describe()}`);
   }
 
