@@ -213,6 +213,9 @@ class BootstrapRun {
       const at = this.#random.between(0, damaged.length - 1);
       damaged[at] = (damaged[at] ?? 0) ^ 0x10;
       objects.poke(key, damaged);
+      const slot = Number(/\/log\/(\d+)$/.exec(key)?.[1]);
+      const { logChecker, tailChecker } = this.#source;
+      if (logChecker.slot(slot)?.entry.header.kind === "claim") tailChecker.isClaimDamaged = true;
       undo.push(() => {
         if (objects.entries().some(([each, now]) => each === key && now === damaged)) {
           objects.poke(key, bytes);

@@ -45,6 +45,8 @@ export class TailChecker {
   readonly acceptedSlots = new Set<number>();
   /** The machines whose disk is a copy of another's. */
   readonly #copies = new Set<string>();
+  /** A member then can't see whether a loss was accepted, and moves its tail to quarantine. */
+  isClaimDamaged = false;
   /** How often the paths were reached that only a successor has. */
   readonly counts = { namings: 0, pieces: 0, rests: 0, takeovers: 0, losses: 0 };
 
@@ -90,7 +92,8 @@ export class TailChecker {
         const id = await tail.prepare(...given);
         known.isPreparing = false;
         const before = known.ids.at(-1);
-        if (before !== undefined && before !== id) this.reportsDamage(member, "it has a new ID");
+        const isReplaced = before !== undefined && before !== id;
+        if (isReplaced && !this.isClaimDamaged) this.reportsDamage(member, "it has a new ID");
         if (before !== id) known.ids.push(id);
         return id;
       },

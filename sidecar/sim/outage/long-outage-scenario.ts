@@ -99,6 +99,8 @@ class LongOutage {
     if (fault !== "SizeLimit" && fault !== "AgeLimit") {
       await this.#expectService(lengthsMs[length]);
       this.#expectReport();
+    } else if (length === "Hours") {
+      await this.#stage.pass(lengthsMs[length]);
     }
 
     if (isIn(losses, fault)) await this.#loseOne(fault);

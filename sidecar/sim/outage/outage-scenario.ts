@@ -144,11 +144,17 @@ class Outage {
     return false;
   }
 
+  /** The primary of the log's epoch. A replaced one that is cut off keeps its role, but is paused. */
+  get #primary(): Machine | undefined {
+    const { primaries, logChecker } = this.#cluster;
+    return primaries.find(({ member }) => member?.roles.state.epoch === logChecker.epoch);
+  }
+
   async writesReturn(withinMs: number): Promise<void> {
     const { rowChecker } = this.#cluster;
     const { opens } = rowChecker;
     const isBack = (): boolean =>
-      rowChecker.opens > opens && this.#silentMs === 0 && this.#cluster.primaries.length > 0;
+      rowChecker.opens > opens && this.#silentMs === 0 && this.#primary !== undefined;
     if (await this.until(withinMs, isBack)) return;
     throw new Violation(
       "AStandbyServes",
@@ -158,13 +164,13 @@ class Outage {
 
   /** Neither the primary nor the run of its master changes. */
   async stays(forMs: number): Promise<void> {
-    const [primary] = this.#cluster.primaries;
+    const primary = this.#primary;
     const master = primary?.master;
     // One that was writing when the disk became full ends by itself.
     const isReplaced = (): boolean =>
       this.#cell.fault === "DiskFull" && master?.exit?.code === 1
         ? false
-        : primary?.master !== master || this.#cluster.primaries[0] !== primary;
+        : primary?.master !== master || this.#primary !== primary;
     if (await this.until(forMs, isReplaced)) {
       throw new Violation("NoNeedlessFailover", this.#cluster.describe());
     }
