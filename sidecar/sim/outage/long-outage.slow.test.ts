@@ -1,4 +1,4 @@
-import { test } from "@jest/globals";
+import { expect, test } from "@jest/globals";
 import { casesOfTurn } from "../../../e2e/tools/all-tests.ts";
 import { simulate } from "../simulation.ts";
 import { longOutageCells } from "./long-outage-table.ts";
@@ -17,3 +17,9 @@ test.each(casesOfTurn(cells, 13))(
   },
   120_000,
 );
+
+test("an old primary whose PUT requests are denied leaves the Lease to its successor", async () => {
+  const cell = ["RebootedSuccessorSeesBucket", "ReadOnly", "Lease", "Minute"];
+  const { violation } = await simulate({ seed: 1, scenario: "LongOutage", cell });
+  expect(violation).toBeUndefined();
+});

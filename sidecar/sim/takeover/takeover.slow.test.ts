@@ -33,6 +33,9 @@ test.each(["Protected,Standby,During,Machine,Log", "Protected,Bucket,After,Crash
   (cell) => run({ seed: 1, scenario: "StalledStore", cell: cell.split(",") }),
 );
 
+test("a short stall doesn't lengthen the wait of a standby that can't be the successor", () =>
+  run({ seed: 1, scenario: "StalledStore", cell: ["None", "During", "Crash", "Log"] }));
+
 test("a request that hangs as the primary crashes is no outage", () =>
   run({ seed: 1, scenario: "StalledStore", cell: ["OneRequest", "Crash", "Async", "Standby"] }));
 

@@ -7,7 +7,7 @@ const NO_PING = undefined;
 
 /** A poll at each of these times. The primary counts as gone from `vacantMs` on. */
 function polled(timesMs: readonly number[], vacantMs = Infinity): HeadStart {
-  const headStart = new HeadStart(config);
+  const headStart = new HeadStart(config, true);
   for (const ms of timesMs) {
     headStart.recordAnswer(ms, false);
     headStart.markIdleUntil(ms, ms >= vacantMs);
@@ -66,6 +66,6 @@ test("only a ping after the old primary's retries ends it", () => {
 });
 
 test("a reboot gives one, until the first ping", () => {
-  const headStart = new HeadStart(config, 1000);
+  const headStart = new HeadStart(config, true, 1000);
   expect([NO_PING, 1500].map((ms) => headStart.leftMs(2000, ms))).toEqual([24_000, 0]);
 });

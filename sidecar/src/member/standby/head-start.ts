@@ -28,11 +28,18 @@ export class HeadStart {
   #isCutOff = false;
 
   /**
-   * Pass `rebootedMs`, the time at which the member became a standby, if its machine has rebooted.
-   * A head start begins then, because all machines may have rebooted together.
+   * `hasPeers` says that the member can connect to a primary. Pass `rebootedMs`, the time at which
+   * the member became a standby, if its machine has rebooted. A head start begins then, because all
+   * machines may have rebooted together.
    */
-  constructor({ leaseMs, successor, retry }: MemberConfig, rebootedMs = -Infinity) {
-    this.#gapMs = Math.min(leaseMs / 3, successor.detectionMs / 2 || Infinity);
+  constructor(
+    { leaseMs, successor, retry }: MemberConfig,
+    hasPeers: boolean,
+    rebootedMs = -Infinity,
+  ) {
+    // Only a successor takes over before the lease has expired.
+    const mayBeSuccessor = hasPeers && successor.detectionMs > 0;
+    this.#gapMs = Math.min(leaseMs / 3, mayBeSuccessor ? successor.detectionMs / 2 : Infinity);
     this.#leaseMs = leaseMs;
     // A request of the old primary may hang for a while, and a retry pause follows. After that, it
     // gets one lease to claim.

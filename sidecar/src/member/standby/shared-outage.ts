@@ -16,7 +16,7 @@ const OVERDUE_OF_DETECTION = 1 / 5;
 
 interface SharedOutageDeps {
   readonly config: MemberConfig;
-  readonly deps: Pick<MemberDeps, "clock" | "logger" | "election">;
+  readonly deps: Pick<MemberDeps, "clock" | "logger" | "election" | "peers">;
   readonly replication: Pick<Replication, "onAnswer" | "standbyAnswers">;
   readonly stop: AbortSignal;
 }
@@ -31,7 +31,8 @@ export class SharedOutage {
   readonly #deps: SharedOutageDeps;
   /** The log's last entry, if its writer is another member that may still have writes. */
   #last: { readonly header: EntryHeader; readonly readMs: number } | undefined;
-  /** The result of this standby's test PUT request since that entry. */
+  #observedSlot: number | undefined;
+  /** The result of this standby's test PUT request since the log's last entry. */
   #puts: "Unknown" | "Work" | "Fail" = "Unknown";
   #isReported = false;
   /** The primary's last ping, and when it arrived. */
@@ -41,9 +42,10 @@ export class SharedOutage {
 
   /** Subscribes to the bucket's answers. With `hasRebooted`, a head start begins at once. */
   constructor(deps: SharedOutageDeps, hasRebooted: boolean) {
-    const { clock, election } = deps.deps;
+    const { clock, election, peers } = deps.deps;
+    const rebootedMs = hasRebooted ? clock.monotonicMs() : undefined;
     this.#deps = deps;
-    this.headStart = new HeadStart(deps.config, hasRebooted ? clock.monotonicMs() : undefined);
+    this.headStart = new HeadStart(deps.config, peers !== undefined, rebootedMs);
     deps.replication.onAnswer(() => {
       const isWithoutLease = hasCode(election.ineligibleReason, "LeaseUnreachable");
       this.headStart.recordAnswer(clock.monotonicMs(), isWithoutLease || this.#puts === "Fail");
@@ -56,7 +58,8 @@ export class SharedOutage {
    */
   observe(header: EntryHeader): void {
     const { config, deps } = this.#deps;
-    if (header.slot === this.#last?.header.slot) return;
+    if (header.slot === this.#observedSlot) return;
+    this.#observedSlot = header.slot;
     const isOver = header.kind === "release" || header.writer.member === config.member;
     this.#last = isOver ? undefined : { header, readMs: deps.clock.monotonicMs() };
     this.#puts = "Unknown";

@@ -467,7 +467,11 @@ export class StandbyDuties {
         replication.standbyAnswers.prove(this.#claimSlot, connection, signal),
       isReady: () => {
         const cutOffAgoMs = deps.clock.monotonicMs() - this.#link.cutOffMs;
-        const whyNot = whyNotSuccessor(standby.facts, cutOffAgoMs);
+        const { facts } = standby;
+        // Without the API server, a member may be a copy in another namespace and not know it. So it
+        // keeps its connection to the primary, but makes no new one.
+        if (this.#link.current === undefined && facts.electionError !== undefined) return false;
+        const whyNot = whyNotSuccessor(facts, cutOffAgoMs);
         return config.successor.isLeaving !== true && whyNot === undefined;
       },
       isLogLate: () => standby.facts.unreadMs > config.leaseMs * LATE_OF_LEASE,

@@ -158,7 +158,7 @@ export class TailUploader {
     election.startStandby({ slot: first.position.slot, last: first, ownEpoch: false, atMs });
     // This member may have missed an outage that it shared with the primary, so the primary always
     // gets its head start (rule 31). That also lets a healthy owner of the other tail go first.
-    const headStart = new HeadStart(config, atMs);
+    const headStart = new HeadStart(config, deps.peers !== undefined, atMs);
 
     const preflight = new Preflight({ clock, replication, stop: signal });
 

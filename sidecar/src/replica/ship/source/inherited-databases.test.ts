@@ -27,20 +27,23 @@ test.each([
   expect(await isInLog()).toBe(false);
 });
 
+/** Returns the names under which the log has the database's IDENTITY after the next round. */
+async function namesOfIdentity(): Promise<string[]> {
+  // Without a database, the round is shipped, but its barrier fails.
+  await bench.barrier().catch(() => undefined);
+  return [...bench.fileSet().files.keys()].filter((file) => file.endsWith("db/IDENTITY"));
+}
+
 test("extra files that become an unopened database leave the log under their old names", async () => {
   const database = await openDatabase({ config: barriersOnly });
   await database.put();
   const current = `${bench.directory}/db/CURRENT`;
-  const logged = async (): Promise<string[]> => {
-    await bench.barrier().catch(() => undefined);
-    return [...bench.fileSet().files.keys()].filter((file) => file.endsWith("db/IDENTITY"));
-  };
   renameSync(current, `${bench.directory}/aside`);
   bench.start();
-  expect(await logged()).toEqual(["@extra/db/IDENTITY"]);
+  expect(await namesOfIdentity()).toEqual(["@extra/db/IDENTITY"]);
 
   renameSync(`${bench.directory}/aside`, current);
   await bench.shipper.inherited.record();
   // A later removal of the old name would delete the database's file on every standby.
-  expect(await logged()).toEqual(["db/IDENTITY"]);
+  expect(await namesOfIdentity()).toEqual(["db/IDENTITY"]);
 });
