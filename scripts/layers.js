@@ -117,7 +117,13 @@ export const layers = {
     tests: ["testing", "ship/testing"],
   },
   "sidecar/src/replica/ship": {
-    rows: { source: [], append: ["source"], checkpoint: ["source", "append"], testing: ANYTHING },
+    rows: {
+      source: [],
+      append: ["source"],
+      checkpoint: ["source", "append"],
+      rounds: ["source", "append", "checkpoint", "ship-errors.ts", "ship-types.ts"],
+      testing: ANYTHING,
+    },
     tests: ["testing"],
   },
   "operator/src": {
@@ -150,6 +156,7 @@ export const publicFiles = {
     "concurrency",
     "error-codes",
     "errors",
+    "file-mark",
     "file-system",
     "format-versions",
     "glob",

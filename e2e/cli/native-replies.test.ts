@@ -105,9 +105,9 @@ describe("the program compares the master's files", () => {
       onFailure: () => undefined,
       onStall: () => undefined,
       findProof: async () => [...(await listeners.check()).proofs.values()][0],
-      durable: async () => {
+      whenDurable: (_signal, onDurable) => {
         questions++;
-        return cachedBarrier;
+        onDurable(cachedBarrier);
       },
     });
     const port = Promise.withResolvers<number>();
@@ -176,13 +176,13 @@ describe("the program compares the master's files", () => {
   });
 
   test("a reply needs a barrier once this member may have lost its leadership", async () => {
-    cachedBarrier = { ...cachedBarrier, leadershipMs: 50 };
+    cachedBarrier = { ...cachedBarrier, leadershipMs: 1000 };
     appendFileSync(wal, "new row");
     await sleep(TICK_MS);
     await ask();
     await ask();
     expect(questions).toBe(3);
-    await sleep(60);
+    await sleep(1010);
     await ask();
     expect(questions).toBe(4);
   });

@@ -88,12 +88,11 @@ export function proxyTests(program: () => string): void {
         get servesStandby() {
           return servesStandby;
         },
-        barrier: (signal) =>
-          new Promise<CachedBarrier>((resolve, reject) => {
-            const unknown = { files: [], leadershipMs: 0 };
-            barriers.push({ sent, resolve: () => resolve(unknown), reject });
-            signal.addEventListener("abort", () => reject(signal.reason), { once: true });
-          }),
+        barrier: (_signal, resolvers) => {
+          const unknown: CachedBarrier = { files: [], leadershipMs: 0 };
+          const reject = (error: unknown): void => resolvers.reject(error);
+          barriers.push({ sent, resolve: () => resolvers.resolve(unknown), reject });
+        },
       },
     );
     void proxy.run(roles, stop.signal);

@@ -53,10 +53,9 @@ export class RunningProxy {
       problems: this.problems,
       program: PROGRAM,
       listeners: ownListeners({ ...config, fallbackHosts: more.fallbackHosts }, this.problems),
-      barrier: async () => {
+      barrier: (_signal, resolvers) => {
         this.barriers++;
-        await clock.sleep(1);
-        return { files: [], leadershipMs: 0 };
+        clock.after(1, () => resolvers.resolve({ files: [], leadershipMs: 0 }));
       },
       ...more,
     });

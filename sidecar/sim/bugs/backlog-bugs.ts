@@ -8,7 +8,7 @@ import { PrimaryLink } from "../../src/member/successor/primary-link.ts";
 import { StandbyPool } from "../../src/member/successor/standby-pool.ts";
 import { Term } from "../../src/member/term/term.ts";
 import { PieceQueue } from "../../src/member/successor/piece-queue.ts";
-import { overriding, patched, patchedGetter } from "./patching.ts";
+import { overriding, patched, patchedGetter, undoAll } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 
 // Mistakes that show while the bucket is unavailable. The comments name the broken rules of the
@@ -27,16 +27,19 @@ function neverResume(): PlantedBug {
 
 /** A drop doesn't wait for another entry, whose success is only pretended. */
 function dropWithoutBucket(): PlantedBug {
-  return inCell(["SuccessorFreezes"], () =>
-    patched(
+  return inCell(["SuccessorFreezes"], () => {
+    const undoAppend = patched(
       PieceQueue.prototype,
       "appendAnything",
       (append) =>
         function (this: PieceQueue, ...given) {
           return this.isBehind ? Promise.resolve() : append.apply(this, given);
         },
-    ),
-  );
+    );
+    // With a large backlog the drop would ask again at once, and the run would never end.
+    const undoBacklog = patchedGetter(PieceQueue.prototype, "hasLargeBacklog", () => false);
+    return undoAll(undoBacklog, undoAppend);
+  });
 }
 
 /** The successor seals its tail although the bucket takes no PUT request. */

@@ -52,3 +52,10 @@ type PutIfAbsent = (
 export function withPutIfAbsent(bucket: Bucket, putIfAbsent: PutIfAbsent): Bucket {
   return overriding(bucket, { putIfAbsent });
 }
+
+/** Returns one function that undoes all these patches. */
+export function undoAll(...undos: readonly (() => void)[]): () => void {
+  return () => {
+    for (const undo of undos) undo();
+  };
+}

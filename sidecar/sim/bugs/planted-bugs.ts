@@ -86,8 +86,6 @@ import {
   continueEveryFileSet,
   shipPartialRecords,
   acknowledgeBeforeDurable,
-  compareOnlyWals,
-  compareOnlyKnownWals,
   skipFsync,
   dropPreparedTransactions,
 } from "./ship-bugs.ts";
@@ -102,6 +100,7 @@ import {
   neverAskForHandover,
 } from "./api-outage-bugs.ts";
 import { streamFromEmptyState, streamWithoutGaps } from "./stream-bugs.ts";
+import { shortRoundBugs } from "./short-round-bugs.ts";
 import { streamingBugs } from "./streaming-bugs.ts";
 import { successorBugs } from "./successor-bugs.ts";
 import { takeoverBugs } from "./takeover-bugs.ts";
@@ -137,8 +136,6 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   startEmptyDespiteData,
   completeGroupAcrossClaim,
   acknowledgeBeforeDurable,
-  compareOnlyWals,
-  compareOnlyKnownWals,
   leaseWithoutRenewal,
   continueOnOldEntry,
   judgePausedMaster,
@@ -210,5 +207,6 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   ...tailBugs,
   ...backlogBugs,
   ...streamingBugs,
+  ...shortRoundBugs,
   ...uploadBugs,
 };

@@ -120,38 +120,13 @@ export function acknowledgeBeforeDurable(): PlantedBug {
   return {
     shipper: (shipper) =>
       overriding(shipper, {
-        barrier: async () => ({
-          position: shipper.status.durable,
-          waitedMs: 0,
-          absent: undefined,
-          unprotectedFiles: [],
-        }),
+        requestBarrier: (waiter) =>
+          waiter.resolve({
+            position: shipper.status.durable,
+            absent: undefined,
+            unprotectedFiles: [],
+          }),
       }),
-  };
-}
-
-/** While no WAL has changed, a barrier succeeds at once, whatever else the master wrote. */
-export function compareOnlyWals(): PlantedBug {
-  return comparing(function ({ wals }) {
-    return this.wals.areUnchanged(wals);
-  });
-}
-
-/** While the known WALs have not grown, a barrier succeeds at once. There may be a new one. */
-export function compareOnlyKnownWals(): PlantedBug {
-  return comparing(async function ({ wals }) {
-    return wals.every(({ number, size }) => this.wals.get(number)?.seen === size);
-  });
-}
-
-type IsUnchanged = ShippedDatabase["isUnchanged"];
-
-function comparing(
-  isUnchanged: (this: ShippedDatabase, ...cut: Parameters<IsUnchanged>) => ReturnType<IsUnchanged>,
-): PlantedBug {
-  return {
-    adjust: withIngestedRows,
-    install: () => patched(ShippedDatabase.prototype, "isUnchanged", () => isUnchanged),
   };
 }
 
@@ -186,7 +161,7 @@ function manyReopens(profile: Profile): Profile {
 }
 
 /** Few rows are written to the WAL, and many are ingested. */
-function withIngestedRows(profile: Profile): Profile {
+export function withIngestedRows(profile: Profile): Profile {
   const plain = seldomCheckpoints(
     withMaster(onlyFaults(profile, { wipe: 3, crash: 1 }), { walStyle: "Plain", twoPhase: false }),
   );
@@ -221,7 +196,7 @@ function seldomCheckpoints(profile: Profile): Profile {
   };
 }
 
-function withMaster(
+export function withMaster(
   profile: Profile,
   change: Partial<Profile["master"]["workload"]["databases"][number]>,
 ): Profile {

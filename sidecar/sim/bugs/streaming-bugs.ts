@@ -1,5 +1,5 @@
 import { PieceQueue } from "../../src/member/successor/piece-queue.ts";
-import { Streaming } from "../../src/replica/ship/streaming.ts";
+import { Streaming } from "../../src/replica/ship/rounds/streaming.ts";
 import type { StreamingCell } from "../profile.ts";
 import { inStreamingCell } from "../successor/streaming-table.ts";
 import { inScript } from "./in-script.ts";
@@ -43,8 +43,8 @@ function uploadPiecesLate(): PlantedBug {
         PieceQueue.prototype,
         "offer",
         (offer) =>
-          function (this: PieceQueue, draft, dueMs) {
-            return offer.call(this, draft, dueMs + 100);
+          function (this: PieceQueue, draft, dueMs, durable) {
+            return offer.call(this, draft, dueMs + 100, durable);
           },
       ),
   };
@@ -60,13 +60,12 @@ function acknowledgePartOfGroup(): PlantedBug {
         PieceQueue.prototype,
         "offer",
         (offer) =>
-          function (this: PieceQueue, draft, dueMs) {
-            const durable = offer.call(this, draft, dueMs);
+          function (this: PieceQueue, draft, dueMs, durable) {
             const endsGroup = isInsideGroup && !draft.more;
             isInsideGroup = draft.more;
-            if (durable === undefined || !endsGroup) return durable;
-            durable.catch(() => undefined);
-            return Promise.resolve(0);
+            const isOffered = offer.call(this, draft, dueMs, durable);
+            if (isOffered && endsGroup) queueMicrotask(() => durable.resolve(0));
+            return isOffered;
           },
       ),
   };

@@ -11,7 +11,7 @@ import { PieceQueue } from "../../src/member/successor/piece-queue.ts";
 import { noFaults } from "../environment/network.ts";
 import type { Profile, SuccessorScript } from "../profile.ts";
 import { inScript } from "./in-script.ts";
-import { overriding, patched } from "./patching.ts";
+import { overriding, patched, patchedGetter, undoAll } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 
 // The comments name the broken rules of the model checkers in models/.
@@ -108,12 +108,6 @@ function inQueue<K extends keyof PieceQueue>(
   return patched(PieceQueue.prototype, name, make);
 }
 
-function undoAll(...undos: readonly (() => void)[]): () => void {
-  return () => {
-    for (const undo of undos) undo();
-  };
-}
-
 /** `counts-late`: pieces are sent until the drop is durable. */
 function sendPiecesDuringDrop(): PlantedBug {
   return {
@@ -161,7 +155,7 @@ function passEarlierEntry(): PlantedBug {
     })),
     install: () =>
       undoAll(
-        patched(AppendQueue.prototype, "idle", () => async () => undefined),
+        patchedGetter(AppendQueue.prototype, "hasEntryInFlight", () => false),
         inQueue(
           "appendInOrder",
           (append) =>

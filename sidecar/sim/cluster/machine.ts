@@ -378,6 +378,8 @@ export class Machine {
     };
     const open = bucketOf(store, "bucket", this.route);
     const { bootstrapFrom } = this.#deps;
+    const fs = new SimulatedFileSystem(this.disk, process, random.stream("files"), profile.files);
+    fs.beforeSynchronousCall = () => this.#master?.run.maybeHurry();
     const simulated = new SimulatedMember({
       name: this.name,
       member: this.memberName,
@@ -390,7 +392,7 @@ export class Machine {
       layout: this.layout,
       clock: processClock(this.clock, process, hasSuspensions(profile), bug.uptimeMs),
       random: random.stream("member"),
-      fs: new SimulatedFileSystem(this.disk, process, random.stream("files"), profile.files),
+      fs,
       uid: this.uid,
       leases: new SimulatedLeases(leases, api),
       holderCheck: {

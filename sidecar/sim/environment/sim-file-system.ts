@@ -1,9 +1,12 @@
+import { markOf } from "../../src/base/file-mark.ts";
 import type {
   DirectoryEntry,
   DiskSpace,
   FileHandle,
+  FileMark,
   FileStat,
   FileSystem,
+  OpenMode,
   Watch,
 } from "../../src/base/file-system.ts";
 import { type Disk, type FileNode, fileError } from "./disk.ts";
@@ -15,6 +18,8 @@ export interface FileSystemTiming {
   readonly slowShare: number;
   /** Milliseconds, uniformly distributed. */
   readonly slowMsMax: number;
+  /** The same share for the `stat` of a WAL, if it differs. */
+  readonly slowWalStatShare?: number;
   readonly watchDelayMsMax: number;
   /** Share of changes that a watch does not report: a watch is only a hint. */
   readonly watchLostShare: number;
@@ -29,6 +34,8 @@ export class SimulatedFileSystem implements FileSystem {
   readonly #random: SeededRandom;
   readonly #timing: FileSystemTiming;
   #temporaries = 0;
+  /** Called before each synchronous call, so that other processes can act between two of them. */
+  beforeSynchronousCall: () => void = () => undefined;
 
   constructor(
     disk: Disk,
@@ -43,24 +50,29 @@ export class SimulatedFileSystem implements FileSystem {
   }
 
   stat(path: string): Promise<FileStat | undefined> {
-    return this.#run(() => this.#disk.stat(path));
+    const { slowShare, slowWalStatShare = slowShare } = this.#timing;
+    return this.#run(() => this.#disk.stat(path), {
+      slowShare: path.endsWith(".log") ? slowWalStatShare : slowShare,
+      mayReturnLate: true,
+    });
+  }
+
+  markNow(path: string): FileMark | undefined {
+    const stat = this.#runNow(() => this.#disk.stat(path));
+    return stat && markOf(stat);
   }
 
   list(path: string): Promise<DirectoryEntry[]> {
     return this.#run(() => this.#disk.list(path));
   }
 
-  open(
-    path: string,
-    mode: "read" | "readWrite" | "createExclusive",
-    permissions?: number,
-  ): Promise<FileHandle> {
+  open(path: string, mode: OpenMode, permissions?: number): Promise<FileHandle> {
     return this.#run(() => {
       if (mode !== "read") this.#checkWritable();
       const create =
         mode === "createExclusive" || (mode === "readWrite" && !this.#disk.exists(path));
       const node = create ? this.#disk.create(path, permissions) : this.#disk.file(path);
-      return this.#handle(path, node, mode !== "read");
+      return this.#handle(path, node, mode);
     });
   }
 
@@ -158,37 +170,42 @@ export class SimulatedFileSystem implements FileSystem {
     };
   }
 
-  #handle(path: string, node: FileNode, writable: boolean): FileHandle {
+  #handle(path: string, node: FileNode, mode: OpenMode): FileHandle {
     let open = true;
     const check = (writes: boolean): void => {
       if (!open) throw fileError("FileSystemFailure", path, "bad file descriptor: it was closed");
-      if (writes && !writable) {
+      if (writes && mode === "read") {
         throw fileError("FileSystemFailure", path, "was opened for reading only");
       }
     };
+    const read = (target: Uint8Array, position: number): number => {
+      check(false);
+      const part = node.data.view().subarray(position, position + target.length);
+      target.set(part);
+      return part.length;
+    };
+    const sync = (): Promise<void> =>
+      this.#run(() => {
+        check(false);
+        node.data.sync();
+      });
     return {
-      read: (target, position) =>
-        this.#run(() => {
-          check(false);
-          const part = node.data.view().subarray(position, position + target.length);
-          target.set(part);
-          return part.length;
-        }),
-      write: (bytes, position) =>
-        this.#change(() => {
+      read: (target, position) => this.#run(() => read(target, position)),
+      readNow: (target, position) => this.#runNow(() => read(target, position)),
+      write: (bytes, position) => {
+        const written = this.#change(() => {
           check(true);
           this.#disk.write(node, bytes, position, path);
-        }),
+        });
+        // The power can fail between the two halves of this call.
+        return mode === "writeThrough" ? written.then(sync) : written;
+      },
       truncate: (size) =>
         this.#change(() => {
           check(true);
           this.#disk.truncate(node, size);
         }),
-      sync: () =>
-        this.#run(() => {
-          check(false);
-          node.data.sync();
-        }),
+      sync,
       stat: () =>
         this.#run(() => {
           check(false);
@@ -212,27 +229,46 @@ export class SimulatedFileSystem implements FileSystem {
   }
 
   /**
-   * Runs `effect` at once or after a delay, atomically, and never after the process has crashed.
+   * Runs `effect` at once. A simulated process can't block, so the call fails if the disk hangs, or
+   * if the process has crashed.
    */
-  #run<T>(effect: () => T): Promise<T> {
+  #runNow<T>(effect: () => T): T {
+    this.beforeSynchronousCall();
+    const { fault } = this.#disk;
+    if (this.#process.beginOperation() && fault !== "Failing" && fault !== "Hanging") {
+      return effect();
+    }
+    throw fileError("FileSystemFailure", "file", "I/O error");
+  }
+
+  /**
+   * Runs `effect` at once or after a delay, atomically, and never after the process has crashed.
+   * With `mayReturnLate`, the delay may instead follow the effect, so that its result is outdated.
+   */
+  #run<T>(
+    effect: () => T,
+    { slowShare, mayReturnLate } = { slowShare: this.#timing.slowShare, mayReturnLate: false },
+  ): Promise<T> {
     if (!this.#process.beginOperation()) return never();
-    const { slowShare, slowMsMax } = this.#timing;
+    const { slowMsMax } = this.#timing;
     return new Promise((resolve, reject) => {
+      let deliver: (result: T) => void = resolve;
       const act = (): void => {
         const { fault } = this.#disk;
         if (fault === "Hanging") return void this.#process.after(HANG_CHECK_MS, act);
         try {
           if (fault === "Failing") throw fileError("FileSystemFailure", "file", "I/O error");
-          resolve(effect());
+          deliver(effect());
         } catch (error) {
           reject(error);
         }
       };
-      if (slowShare > 0 && this.#random.chance(slowShare)) {
-        this.#process.after(this.#random.float() * slowMsMax, act);
-      } else {
-        act();
-      }
+      if (slowShare === 0 || !this.#random.chance(slowShare)) return act();
+
+      const delayMs = this.#random.float() * slowMsMax;
+      if (!mayReturnLate || this.#random.chance(0.5)) return void this.#process.after(delayMs, act);
+      deliver = (result) => void this.#process.after(delayMs, () => resolve(result));
+      act();
     });
   }
 }

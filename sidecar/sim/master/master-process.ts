@@ -1,10 +1,17 @@
 import { hasCode } from "../../src/base/errors.ts";
 import type { MasterExit } from "../../src/member/master.ts";
 import type { SimulatedProcess } from "../environment/sim-process.ts";
+import type { Timer } from "../environment/scheduler.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import { Violation } from "../checks/violation.ts";
 import type { Step } from "./model-files.ts";
 import type { Workload } from "./workload.ts";
+
+/** The share of the sidecar's synchronous calls before which the master acts, and how much. */
+const HURRY_SHARE = 0.05;
+const HURRY_STEPS_MAX = 8;
+/** A hurried master starts a job as often as it otherwise does in this time. */
+const HURRY_MS = 6;
 
 export interface ProcessConfig {
   readonly writeEveryMs: number;
@@ -19,6 +26,8 @@ export interface ProcessConfig {
   readonly stopMsMax: number;
   /** Flushes the memtables before a graceful exit. */
   readonly flushesOnStop: boolean;
+  /** Share of the calls of `maybeHurry` that also start a job, if it acts at all. */
+  readonly hurriedJobShare?: number;
   /** It computes for so long before it opens its databases. */
   readonly loadMs?: number;
 }
@@ -52,6 +61,9 @@ export class MasterProcess {
   /** A background job is running. Two of them would write to one MANIFEST. */
   #working = true;
   #writing = false;
+  /** The next step of the writer and of the job, with their timers. */
+  readonly #nextSteps: { readonly timer: Timer; readonly step: () => void }[] = [];
+  #isHurrying = false;
   /** The health check fails. With `writes` the master still writes. `deaf` ignores SIGTERM, too. */
   hung: "no" | "silent" | "writes" | "deaf" = "no";
   /** It answers, but writes nothing. */
@@ -139,6 +151,41 @@ export class MasterProcess {
     });
   }
 
+  /**
+   * Sometimes takes a few steps at once. The sidecar calls it between two synchronous calls, where
+   * no event can run. A real master runs on another CPU, and doesn't wait for them.
+   */
+  maybeHurry(): void {
+    const { process, random } = this.#deps;
+    if (!process.alive || process.frozen || process.paused || !random.chance(HURRY_SHARE)) return;
+
+    this.#isHurrying = true;
+    const { jobEveryMs, hurriedJobShare = HURRY_MS / jobEveryMs } = this.#config;
+    if (random.chance(hurriedJobShare)) this.#startJob();
+    for (let left = random.float() * HURRY_STEPS_MAX; left > 0; left--) {
+      const [next] = this.#nextSteps.splice(Math.floor(random.float() * this.#nextSteps.length), 1);
+      next?.timer.cancel();
+      next?.step();
+    }
+    this.#isHurrying = false;
+  }
+
+  /** Schedules a step, which `maybeHurry` may take earlier. */
+  #stepAfter(delayMs: number, step: () => void): void {
+    const timer = this.#deps.process.after(delayMs, () => {
+      const index = this.#nextSteps.findIndex((each) => each.timer === timer);
+      // A frozen process gets its events later, and the step may have been taken by then.
+      if (index >= 0) this.#nextSteps.splice(index, 1)[0]?.step();
+    });
+    this.#nextSteps.push({ timer, step });
+  }
+
+  /** Runs an action that calls the sidecar, but not in the middle of the sidecar's own code. */
+  #betweenEvents(action: () => void): void {
+    if (this.#isHurrying) this.#deps.process.after(0, action);
+    else action();
+  }
+
   kill(): void {
     if (this.#exit !== undefined || !this.#deps.process.alive) return;
     const { process } = this.#deps;
@@ -171,8 +218,8 @@ export class MasterProcess {
   }
 
   #writeSoon(): void {
-    const { process, random } = this.#deps;
-    process.after(random.float() * 2 * this.#config.writeEveryMs, () => {
+    const { random } = this.#deps;
+    this.#stepAfter(random.float() * 2 * this.#config.writeEveryMs, () => {
       if (this.#ending) return;
       if (this.#idle) {
         this.#writeSoon();
@@ -193,17 +240,20 @@ export class MasterProcess {
     const { process, random } = this.#deps;
     process.after(random.float() * 2 * this.#config.jobEveryMs, () => {
       if (this.#ending) return;
-      if (this.#idle || this.#working) {
-        this.#workSoon();
-      } else {
-        this.#working = true;
-        this.#drive(this.#deps.workload.job(), () => {
-          this.#working = false;
-          if (this.#config.barriersAfterJobs) this.#barrier();
-          this.#workSoon();
-        });
-      }
+      if (!this.#startJob(() => this.#workSoon())) this.#workSoon();
     });
+  }
+
+  /** Starts a random job, and returns false if the master can't do that now. */
+  #startJob(onDone?: () => void): boolean {
+    if (this.#ending || this.#idle || this.#working) return false;
+    this.#working = true;
+    this.#drive(this.#deps.workload.job(), () => {
+      this.#working = false;
+      if (this.#config.barriersAfterJobs) this.#barrier();
+      onDone?.();
+    });
+    return true;
   }
 
   #barrier(): void {
@@ -229,16 +279,16 @@ export class MasterProcess {
 
   /** Runs a job to its end, with delays between its steps. */
   #drive(work: Step, done: () => void): void {
-    const { process, random, report } = this.#deps;
+    const { random, report } = this.#deps;
     const next = (): void => {
       try {
-        if (work.next().done === true) done();
-        else process.after(random.float() * this.#config.stepMsMax, next);
+        if (work.next().done === true) this.#betweenEvents(done);
+        else this.#stepAfter(random.float() * this.#config.stepMsMax, next);
       } catch (error) {
         if (error instanceof Violation || !hasCode(error, "DiskFull")) report(error);
-        this.crash();
+        this.#betweenEvents(() => this.crash());
       }
     };
-    process.after(random.float() * this.#config.stepMsMax, next);
+    this.#stepAfter(random.float() * this.#config.stepMsMax, next);
   }
 }

@@ -14,6 +14,8 @@ import {
   type TornCause,
 } from "./record-framing.ts";
 
+const NO_BYTES = new Uint8Array(0);
+
 /**
  * Receives the records of a `RecordReader`. The payload is bytes[start, end), which is valid only
  * during the call. A method that returns a rejection stops the reader for good.
@@ -145,7 +147,7 @@ export class RecordReader {
         reason: "the record is not complete",
       };
     }
-    this.#chunk = new Uint8Array(0);
+    this.#chunk = NO_BYTES;
   }
 
   /** Whether the reader has stopped for good, because reading again can't change its verdict. */

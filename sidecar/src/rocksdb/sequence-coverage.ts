@@ -26,7 +26,13 @@ export class SequenceCoverage {
     if (last > (this.#end ?? -1n)) this.#end = last;
 
     const ranges = this.#wals.get(wal) ?? [];
-    this.#wals.set(wal, ranges);
+    const newest = ranges.at(-1);
+    if (newest === undefined) this.#wals.set(wal, ranges);
+    // Nearly all records continue the ones before them.
+    if (newest?.last === first - 1n) {
+      newest.last = last;
+      return;
+    }
 
     // Merge the new range with all that it overlaps or adjoins.
     let at = ranges.length;

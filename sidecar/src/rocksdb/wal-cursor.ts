@@ -6,7 +6,7 @@ import { recordType, type RecordState, type Rejection } from "./record-framing.t
 import { RecordReader, unknownType } from "./record-reader.ts";
 import { SequenceCounter } from "./sequence-counter.ts";
 import { walProblem } from "./wal-problem.ts";
-import { WalRecords } from "./wal-records.ts";
+import { sequenceOf, WalRecords } from "./wal-records.ts";
 import { WHOLE_FRAME_BYTES_MAX, startOfRecord } from "./zstd-record.ts";
 
 /** The largest upper half of a sequence number. kMaxSequenceNumber is 2^56 - 1 (db/dbformat.h). */
@@ -188,9 +188,7 @@ export class WalCursor {
 
   /** Returns the sequence number with which the last complete batch begins, if there is a batch. */
   get lastSequence(): bigint | undefined {
-    return this.#batches === 0
-      ? undefined
-      : (BigInt(this.#lastHigh) << 32n) | BigInt(this.#lastLow);
+    return this.#batches === 0 ? undefined : sequenceOf(this.#lastLow, this.#lastHigh);
   }
 
   /**
@@ -199,7 +197,7 @@ export class WalCursor {
   get lastBatch(): LastBatch | undefined {
     const { low, high, isCounted, family: lastingFamily } = this.#numbered;
     if (high < 0) return undefined;
-    const sequence = (BigInt(high) << 32n) | BigInt(low);
+    const sequence = sequenceOf(low, high);
     return { wal: this.fileNumber, sequence, isCounted, lastingFamily };
   }
 

@@ -1,50 +1,44 @@
-/**
- * The first size of a column. V8 keeps arrays of up to 64 bytes in its heap, where they are cheap.
- */
-const START_CAPACITY = 8;
 const HIGH = 2 ** 32;
 const UNKNOWN = -1;
-const noFloats = new Float64Array(0);
-const noIntegers = new Uint32Array(0);
+/** The place of each field among a record's numbers. */
+const FIELD = { end: 0, low: 1, high: 2, count: 3, used: 4 } as const;
+const FIELDS = 5;
+
+/** Returns the sequence number that has these two halves of 32 bits. */
+export function sequenceOf(low: number, high: number): bigint {
+  return high === 0 ? BigInt(low) : (BigInt(high) << 32n) | BigInt(low);
+}
 
 /**
- * Describes the WAL records that one `WalCursor.feed` has read, with one typed array (a column) for
- * each field. An object per record would be too slow for two million records per second.
+ * Describes the WAL records that one `WalCursor.feed` has read, in one array of numbers. An object
+ * per record would be too slow for two million records per second.
  */
 export class WalRecords {
-  #length = 0;
-  #ends = noFloats;
-  #sequencesLow = noIntegers;
-  #sequencesHigh = noIntegers;
-  #counts = noIntegers;
-  #used = noFloats;
+  readonly #numbers: number[] = [];
 
   /** Returns the number of records. */
   get length(): number {
-    return this.#length;
+    return this.#numbers.length / FIELDS;
   }
 
   /** Returns the file offset after the record. */
   end(index: number): number {
-    return this.#at(this.#ends, index);
+    return this.#at(FIELD.end, index);
   }
 
   /** Returns the sequence number in the header of the record's batch. */
   sequence(index: number): bigint {
-    return (
-      (BigInt(this.#at(this.#sequencesHigh, index)) << 32n) |
-      BigInt(this.#at(this.#sequencesLow, index))
-    );
+    return sequenceOf(this.#at(FIELD.low, index), this.#at(FIELD.high, index));
   }
 
   /** Returns the number of operations in the header of the record's batch. */
   count(index: number): number {
-    return this.#at(this.#counts, index);
+    return this.#at(FIELD.count, index);
   }
 
   /** Returns how many sequence numbers the record uses, if that is known. See `SequenceCounter`. */
   sequencesUsed(index: number): number | undefined {
-    const used = this.#at(this.#used, index);
+    const used = this.#at(FIELD.used, index);
     return used === UNKNOWN ? undefined : used;
   }
 
@@ -68,43 +62,20 @@ export class WalRecords {
     count: number,
     used: number | undefined,
   ): void {
-    if (this.#length === this.#ends.length) this.#grow();
-    const index = this.#length++;
-    this.#ends[index] = end;
-    this.#sequencesLow[index] = sequenceLow;
-    this.#sequencesHigh[index] = sequenceHigh;
-    this.#counts[index] = count;
-    this.#used[index] = used ?? UNKNOWN;
+    this.#numbers.push(end, sequenceLow, sequenceHigh, count, used ?? UNKNOWN);
   }
 
   /**
    * Returns `sequence` as a number, for fast comparisons. It is exact up to 2^53, monotonic above.
    */
   approximateSequence(index: number): number {
-    return this.#at(this.#sequencesHigh, index) * HIGH + this.#at(this.#sequencesLow, index);
+    return this.#at(FIELD.high, index) * HIGH + this.#at(FIELD.low, index);
   }
 
-  /** Returns a record's value in a column. Throws a RangeError if there is no such record. */
-  #at(column: Float64Array | Uint32Array, index: number): number {
-    if (index < 0 || index >= this.#length) {
-      throw new RangeError(`record ${index} of ${this.#length}`);
-    }
-    return column[index]!;
+  /** Returns a field of a record. Throws a RangeError if there is no such record. */
+  #at(field: number, index: number): number {
+    const value = this.#numbers[FIELDS * index + field];
+    if (value === undefined) throw new RangeError(`record ${index} of ${this.length}`);
+    return value;
   }
-
-  /** Replaces all columns with larger copies. */
-  #grow(): void {
-    const capacity = Math.max(START_CAPACITY, this.#length * 4);
-    this.#ends = grown(this.#ends, new Float64Array(capacity));
-    this.#sequencesLow = grown(this.#sequencesLow, new Uint32Array(capacity));
-    this.#sequencesHigh = grown(this.#sequencesHigh, new Uint32Array(capacity));
-    this.#counts = grown(this.#counts, new Uint32Array(capacity));
-    this.#used = grown(this.#used, new Float64Array(capacity));
-  }
-}
-
-/** Copies `from` to the start of the larger array `to`, and returns `to`. */
-function grown<T extends Float64Array | Uint32Array>(from: T, to: T): T {
-  to.set(from);
-  return to;
 }

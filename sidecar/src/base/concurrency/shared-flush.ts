@@ -1,33 +1,20 @@
-import type { Clock } from "../clock.ts";
+import { promiseOf, type Resolvers } from "./resolvers.ts";
 
 /** A caller that waits for a flush. `open` becomes false when it gives up. */
-export interface Waiter<T> {
-  open: boolean;
-  resolve(value: T): void;
-  reject(error: unknown): void;
+export interface Waiter<T> extends Resolvers<T> {
+  readonly open: boolean;
 }
 
 /** Callers that one flush serves together. */
 export type Batch<T> = readonly Waiter<T>[];
-
-/** The result of a flush, and how long one caller has waited for it. */
-export interface FlushOutcome<T> {
-  readonly value: T;
-  readonly waitedMs: number;
-}
 
 /**
  * The queue of a group commit: one flush serves every caller that was waiting when it began. The
  * flush takes the batch and settles it.
  */
 export class SharedFlush<T> {
-  readonly #clock: Clock;
   #waiting: Waiter<T>[] = [];
   #reach: { readonly count: number; readonly reached: () => void } | undefined;
-
-  constructor(clock: Clock) {
-    this.#clock = clock;
-  }
 
   /** Whether at least one caller is queued that has not given up. */
   get hasWaiters(): boolean {
@@ -51,28 +38,17 @@ export class SharedFlush<T> {
    * Queues the caller for the next flush, and resolves with the result of that flush. Rejects with
    * the signal's reason when it aborts, while the other callers keep waiting.
    */
-  wait(signal: AbortSignal): Promise<FlushOutcome<T>> {
-    if (signal.aborted) return Promise.reject(signal.reason);
+  wait(signal: AbortSignal): Promise<T> {
+    return waitAs(signal, (waiter) => this.add(waiter));
+  }
 
-    const sinceMs = this.#clock.monotonicMs();
-    const { promise, resolve, reject } = Promise.withResolvers<FlushOutcome<T>>();
-    const waiter: Waiter<T> = {
-      open: true,
-      resolve: (value) => resolve({ value, waitedMs: this.#clock.monotonicMs() - sinceMs }),
-      reject,
-    };
-    const onAbort = (): void => {
-      waiter.open = false;
-      reject(signal.reason);
-    };
-    signal.addEventListener("abort", onAbort, { once: true });
-
+  /** Queues a caller for the next flush. */
+  add(waiter: Waiter<T>): void {
     this.#waiting.push(waiter);
     if (this.#reach !== undefined && this.#waiting.length >= this.#reach.count) {
       this.#reach.reached();
       this.#reach = undefined;
     }
-    return promise.finally(() => signal.removeEventListener("abort", onAbort));
   }
 
   /** Empties the queue, and returns the callers that still wait. Settle them or put them back. */
@@ -86,6 +62,22 @@ export class SharedFlush<T> {
   putBack(batch: Batch<T>): void {
     this.#waiting.push(...batch.filter(({ open }) => open));
   }
+}
+
+/** Passes a new waiter to `add`, and returns its result. The waiter gives up if `signal` aborts. */
+export function waitAs<T>(signal: AbortSignal, add: (waiter: Waiter<T>) => void): Promise<T> {
+  return promiseOf(signal, (resolvers) => {
+    const waiter = {
+      open: true,
+      resolve: (value: T) => resolvers.resolve(value),
+      reject: (error: unknown) => {
+        waiter.open = false;
+        resolvers.reject(error);
+      },
+    };
+    add(waiter);
+    return waiter;
+  });
 }
 
 /** Gives every caller in the batch the result of their shared flush. */

@@ -144,6 +144,16 @@ describe("the operating system's file system", () => {
     await full.close();
   });
 
+  test("a file is closed only after its writes", async () => {
+    const path = join(root, "closed-early");
+    const file = await fs.open(path, "readWrite");
+    const bytes = Buffer.alloc(4 << 20, 1);
+    const writes = Array.from({ length: 8 }, (_, at) => file.write(bytes, at * bytes.length));
+    await file.close();
+    expect(statSync(path).size).toBe(8 * bytes.length);
+    await Promise.all(writes);
+  });
+
   test("a burst of changes wakes the watcher rarely, and always after the last change", async () => {
     const path = join(root, "burst", "wal");
     mkdirSync(dirname(path));

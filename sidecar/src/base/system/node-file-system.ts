@@ -6,8 +6,10 @@ import type {
   DirectoryEntry,
   DiskSpace,
   FileHandle,
+  FileMark,
   FileStat,
   FileSystem,
+  OpenMode,
   Owner,
   Watch,
 } from "../file-system.ts";
@@ -22,6 +24,12 @@ import { limitSync } from "./sync-limit.ts";
  * that has no writer would block forever.
  */
 const SAFE = constants.O_NOFOLLOW | constants.O_NONBLOCK;
+const ACCESS_FLAGS = {
+  read: constants.O_RDONLY,
+  readWrite: constants.O_RDWR,
+  writeThrough: constants.O_RDWR | constants.O_DSYNC,
+};
+const MARK_OPTIONS = { throwIfNoEntry: false } as const;
 const READ_STEP_BYTES = 64 * 1024;
 
 /** The operating system's file system (POSIX). */
@@ -32,7 +40,7 @@ export class NodeFileSystem implements FileSystem {
    * Returns the metadata of a path without following a link, or undefined if it doesn't exist.
    *
    * It runs in the main thread, because the kernel answers from memory within microseconds, and a
-   * round trip to the thread pool takes 0.1 to 0.3 ms. The primary needs ten calls to measure its
+   * round trip to the thread pool takes 0.1 to 0.3 ms. A survey needs ten calls to measure the
    * files while the master waits for a barrier.
    */
   async stat(path: string): Promise<FileStat | undefined> {
@@ -41,6 +49,16 @@ export class NodeFileSystem implements FileSystem {
         lstatSync(path, { bigint: true, throwIfNoEntry: false }),
       );
       return found === undefined ? undefined : toStat(found);
+    } catch (error) {
+      if (isAbsent(error)) return undefined;
+      throw fileError(error, "stat", path);
+    }
+  }
+
+  /** Returns the mark of a path without following a link, or undefined if it doesn't exist. */
+  markNow(path: string): FileMark | undefined {
+    try {
+      return lstatSync(path, MARK_OPTIONS);
     } catch (error) {
       if (isAbsent(error)) return undefined;
       throw fileError(error, "stat", path);
@@ -60,27 +78,21 @@ export class NodeFileSystem implements FileSystem {
       .toSorted((left, right) => (left.name < right.name ? -1 : 1));
   }
 
-  /**
-   * Opens a regular file, and never a symbolic link. `readWrite` creates a missing file, and
-   * `createExclusive` fails if the file exists.
-   */
-  async open(
-    path: string,
-    mode: "read" | "readWrite" | "createExclusive",
-    permissions?: number,
-  ): Promise<FileHandle> {
+  /** Opens a regular file, and never a symbolic link. */
+  async open(path: string, mode: OpenMode, permissions?: number): Promise<FileHandle> {
     const doing = mode === "read" ? "open" : "open for writing";
     if (mode === "createExclusive") {
       return new NodeFileHandle(await create(path, permissions), path);
     }
 
-    const access = mode === "read" ? constants.O_RDONLY : constants.O_RDWR;
     for (;;) {
       try {
-        const file = await native.open(path, access | SAFE);
-        return new NodeFileHandle(await checkRegular(file, path, doing), path);
+        const file = await native.open(path, ACCESS_FLAGS[mode] | SAFE);
+        await checkRegular(file, path, doing);
+        return new NodeFileHandle(file, path);
       } catch (error) {
-        if (mode === "read" || errnoOf(error) !== "ENOENT") throw fileError(error, doing, path);
+        const mayCreate = mode === "readWrite" && errnoOf(error) === "ENOENT";
+        if (!mayCreate) throw fileError(error, doing, path);
       }
       try {
         return new NodeFileHandle(await create(path, permissions), path);
@@ -287,12 +299,8 @@ async function create(path: string, permissions: number | undefined): Promise<na
   }
 }
 
-/** Returns `file` if it is a regular file. Otherwise closes it and throws. */
-async function checkRegular(
-  file: native.FileHandle,
-  path: string,
-  doing: string,
-): Promise<native.FileHandle> {
+/** Closes `file` and throws, unless it is a regular file. */
+async function checkRegular(file: native.FileHandle, path: string, doing: string): Promise<void> {
   let regular = false;
   try {
     regular = (await file.stat()).isFile();
@@ -300,7 +308,6 @@ async function checkRegular(
     if (!regular) await file.close();
   }
   if (!regular) throw notAFile(path, doing);
-  return file;
 }
 
 /**

@@ -3,7 +3,8 @@ import pLimit from "p-limit";
 /** The default size of libuv's thread pool, which runs all of Node's file calls and compression. */
 const POOL_THREADS = 4;
 
-const syncs = pLimit(POOL_THREADS - 1);
+/** Two threads stay free: one for reads, and one for the synced write of the tail. */
+const syncs = pLimit(POOL_THREADS - 2);
 
 /**
  * Runs `sync`, a call of fsync or fdatasync, but never on the last free thread of the pool.

@@ -1,4 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { isUntouched, markOf } from "../file-mark.ts";
 import type { FileSystem } from "../file-system.ts";
 
 export interface FileSystemSubject {
@@ -51,6 +52,28 @@ export function fileSystemContract(name: string, make: () => Promise<FileSystemS
       (await fs.list(`${root}${path}`)).map((entry) => `${entry.name}:${entry.kind}`);
 
     describe("missing things", () => {
+      test("markNow finds what markOf expects, or nothing", async () => {
+        await fs.writeFileAtomic(`${root}/file`, new Uint8Array(3), 0o640);
+        for (const path of [root, `${root}/file`]) {
+          expect(isUntouched(markOf((await fs.stat(path))!), fs.markNow(path))).toBe(true);
+        }
+        expect([fs.markNow(`${root}/none`), fs.markNow(`${root}/file/below`)]).toEqual([
+          undefined,
+          undefined,
+        ]);
+      });
+
+      test("writeThrough creates no file, and readNow sees what it has written", async () => {
+        const path = `${root}/file`;
+        await expect(fs.open(path, "writeThrough")).rejects.toMatchObject({ code: "FileNotFound" });
+        await fs.writeFileAtomic(path, Uint8Array.of(1, 2, 3));
+        const file = await fs.open(path, "writeThrough");
+        await file.write(Uint8Array.of(9), 1);
+        const target = new Uint8Array(4);
+        expect([file.readNow(target, 1), ...target]).toEqual([2, 9, 3, 0, 0]);
+        await file.close();
+      });
+
       test("stat returns undefined, also below a file", async () => {
         await put("file", "x");
         expect(await fs.stat(`${root}/none`)).toBeUndefined();

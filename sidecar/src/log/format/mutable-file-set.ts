@@ -463,10 +463,8 @@ export function checksumAfter(before: number, { bytes, crc32c }: OperationOf<"ap
 
 /** Picks the permissions and the owner that an operation sets for a file. */
 export function accessOf({ permissions, owner }: Access): Access {
-  return {
-    ...(permissions === undefined ? {} : { permissions }),
-    ...(owner === undefined ? {} : { owner }),
-  };
+  if (permissions === undefined) return owner === undefined ? {} : { owner };
+  return owner === undefined ? { permissions } : { permissions, owner };
 }
 
 /**

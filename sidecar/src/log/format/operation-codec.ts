@@ -31,7 +31,6 @@ const TAG = {
   upload: 11,
   discard: 12,
 } as const;
-const STRING_BYTES_MAX = 0xffff;
 /** The most keys in one `trim` operation. */
 export const TRIM_KEYS_MAX = 10_000;
 /**
@@ -59,9 +58,14 @@ const PART_BYTES_MAX = 64 * 1024;
  */
 class Writer {
   readonly #parts: Uint8Array[] = [];
-  #shared = Buffer.allocUnsafe(PART_BYTES_MIN);
+  #shared: Buffer;
   #sharedBytes = PART_BYTES_MIN;
   #used = 0;
+
+  /** `firstBytes` is the size of the first shared buffer. */
+  constructor(firstBytes = PART_BYTES_MIN) {
+    this.#shared = Buffer.allocUnsafe(firstBytes);
+  }
 
   /** Writes an unsigned integer of `size` bytes. */
   number(value: number, size: 1 | 2 | 4): this {
@@ -72,16 +76,16 @@ class Writer {
 
   /** Writes a u64. */
   count(value: number): this {
-    const at = this.#reserve(8);
-    this.#shared.writeBigUInt64LE(BigInt(value), at);
-    return this;
+    if (!Number.isSafeInteger(value)) throw new RangeError(`the count ${value}`);
+    return this.number(value % 2 ** 32, 4).number(Math.floor(value / 2 ** 32), 4);
   }
 
-  /** Writes a string as a u16 length and UTF-8. Throws a `RangeError` if it is too long. */
-  text(value: string): this {
-    const bytes = Buffer.from(value);
-    if (bytes.length > STRING_BYTES_MAX) throw new RangeError(`a string of ${bytes.length} bytes`);
-    return this.number(bytes.length, 2).raw(bytes);
+  /** Writes a string as its length and UTF-8. Throws a `RangeError` if it is too long for that. */
+  text(value: string, lengthBytes: 2 | 4 = 2): this {
+    const length = Buffer.byteLength(value);
+    const at = this.number(length, lengthBytes).#reserve(length);
+    this.#shared.write(value, at);
+    return this;
   }
 
   /** Writes bytes without a length. More than 4 KiB are referenced instead of copied. */
@@ -110,7 +114,7 @@ class Writer {
 
   /** Ends the last part, and returns the buffers that make up the body, in order. */
   finish(): readonly Uint8Array[] {
-    this.#endPart();
+    if (this.#used > 0) this.#parts.push(this.#shared.subarray(0, this.#used));
     return this.#parts;
   }
 
@@ -239,6 +243,21 @@ export function encodeOperations(operations: readonly Operation[]): readonly Uin
   const writer = new Writer();
   for (const operation of operations) encodeOne(writer, operation);
   return writer.finish();
+}
+
+/**
+ * Encodes the length of a text (u32), that text, and the operations, into one buffer. If the result
+ * is small and has at most `expectedBytes`, no byte is copied twice.
+ */
+export function encodeAfterText(
+  text: string,
+  operations: readonly Operation[],
+  expectedBytes: number,
+): Uint8Array {
+  const writer = new Writer(Math.min(expectedBytes, COPIED_BYTES_MAX)).text(text, 4);
+  for (const operation of operations) encodeOne(writer, operation);
+  const parts = writer.finish();
+  return parts.length === 1 ? parts[0]! : Buffer.concat(parts);
 }
 
 /**

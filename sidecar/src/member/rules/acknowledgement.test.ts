@@ -1,6 +1,8 @@
 import { expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
-import { barrier } from "../term/barrier.ts";
+import { ManualClock } from "../../base/testing/test-clock.ts";
+import { BarrierWaits } from "../term/barrier-waits.ts";
+import { PendingBarrier, type Barrier } from "../term/barrier.ts";
 import { barrierRefusal, type PrimaryFacts } from "./acknowledgement.ts";
 
 const leading: PrimaryFacts = {
@@ -50,21 +52,21 @@ test.each(objections)("%j counts after the wait, not before it", async (change, 
   const { signal } = new AbortController();
   const across = (before: PrimaryFacts, after: PrimaryFacts): Promise<unknown> => {
     const primary = {
-      signal,
       facts: before,
+      lose: () => undefined,
       untilLeads: async () => undefined,
-      ship: async () => {
-        await Promise.resolve();
-        primary.facts = after;
-        return {
-          position: { slot: 7, chain: "" },
-          waitedMs: 2,
-          absent: undefined,
-          unprotectedFiles: [],
-        };
-      },
+      inspectIfDue: () => undefined,
+      findUnprotected: () => undefined,
+      recordAcknowledged: () => undefined,
     };
-    return barrier(primary, "Call", signal);
+    const clock = new ManualClock();
+    const resolvers = Promise.withResolvers<Barrier>();
+    const request = { caller: "Call", signal, resolvers } as const;
+    const barrier = new PendingBarrier(primary, new BarrierWaits(clock, 1000), request);
+    clock.advance(2);
+    primary.facts = after;
+    barrier.resolve({ position: { slot: 7, chain: "" }, absent: undefined, unprotectedFiles: [] });
+    return resolvers.promise;
   };
   await expect(across(leading, { ...leading, ...change })).rejects.toMatchObject({ code });
   await expect(across({ ...leading, ...change }, leading)).resolves.toMatchObject({ waitedMs: 2 });

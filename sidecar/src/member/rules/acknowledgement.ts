@@ -5,11 +5,11 @@ import type { ShippedCut } from "../../replica/ship/ship-types.ts";
 import type { RoleState } from "../role-board.ts";
 
 /**
- * May this write be acknowledged? `POST /v1/barrier`, `OnSync` and `OnReply` ask `barrier`
- * (term/barrier.ts):
+ * May this write be acknowledged? `POST /v1/barrier`, `OnSync` and `OnReply` each start a
+ * `PendingBarrier` (term/barrier.ts):
  *
  * 1. It waits until every write that was on the disk at the call is in the log, or in the tails of
- *    primary and successor (`AppendQueue.acknowledged`). If the disk has not changed, that needs no
+ *    primary and successor (`AppendQueue.whenSettled`). If the disk has not changed, that needs no
  *    request. After a long silence, an entry counts only if the cluster still exists
  *    (`DeletionCheck`).
  * 2. Then `barrierRefusal` decides.

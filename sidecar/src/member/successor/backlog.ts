@@ -31,12 +31,6 @@ export interface Batch {
   readonly bytes: number;
 }
 
-/** A piece in memory. */
-interface Decoded {
-  readonly content: PieceContent;
-  readonly bytes: number;
-}
-
 /**
  * The pieces for one successor that the log lacks. They stay in memory while the bucket works.
  * After an outage, they must be read from the primary's own tail.
@@ -45,7 +39,7 @@ export class Backlog {
   readonly #clock: Clock;
   readonly #memoryBytesMax: number;
   /** The newest pieces that are in no batch yet, by their consecutive numbers. */
-  readonly #inMemory = new Map<number, Decoded>();
+  readonly #inMemory = new Map<number, Piece>();
   #memoryBytes = 0;
   /** The number of the oldest piece that may be in memory. */
   #oldestInMemory = 1;
@@ -102,21 +96,17 @@ export class Backlog {
     this.logged = 1;
   }
 
-  /**
-   * Adds the next piece, whose upload is due at the monotonic time `dueMs`. Throws `TailDamaged` if
-   * the piece can't be decoded, so that no tail gets what its owner would later refuse to read.
-   */
+  /** Adds the next piece, whose upload is due at the monotonic time `dueMs`. */
   add(piece: Piece, dueMs: number): void {
-    const decoded = decode(piece);
     const atMs = this.#clock.monotonicMs();
     if (atMs - (this.#marks.at(-1)?.atMs ?? -Infinity) >= MARK_EVERY_MS) {
       this.#marks.push({ number: piece.number, atMs, dueMs, addedBytes: this.#addedBytes });
     }
 
     this.sent = piece.number;
-    this.#addedBytes += decoded.bytes;
-    this.#inMemory.set(piece.number, decoded);
-    this.#memoryBytes += decoded.bytes;
+    this.#addedBytes += costOf(piece);
+    this.#inMemory.set(piece.number, piece);
+    this.#memoryBytes += costOf(piece);
     const bytesMax = this.ageMs > IN_MEMORY_MS_MAX ? 0 : this.#memoryBytesMax;
     while (this.#memoryBytes > bytesMax && this.#oldestInMemory <= this.synced) {
       this.#forgetOldest();
@@ -133,15 +123,9 @@ export class Backlog {
    * `isNextInMemory`, pass in `stored` the pieces after `batched` from the tail.
    */
   takeBatch(through: number, bodyBytes: number, stored?: readonly Piece[]): Batch {
-    const next = (stored?.map(decode) ?? [...this.#inMemory.values()]).slice(
-      0,
-      through - this.batched,
-    );
-    const contents = piecesOfNextEntry(
-      next.map(({ content }) => content),
-      bodyBytes,
-    );
-    const bytes = next.slice(0, contents.length).reduce((sum, each) => sum + each.bytes, 0);
+    const next = (stored ?? [...this.#inMemory.values()]).slice(0, through - this.batched);
+    const contents = piecesOfNextEntry(decoded(next), bodyBytes);
+    const bytes = next.slice(0, contents.length).reduce((sum, each) => sum + costOf(each), 0);
 
     this.batched += contents.length;
     this.#batchedBytes += bytes;
@@ -159,11 +143,13 @@ export class Backlog {
   }
 
   #forgetOldest(): void {
-    this.#memoryBytes -= this.#inMemory.get(this.#oldestInMemory)?.bytes ?? 0;
+    const piece = this.#inMemory.get(this.#oldestInMemory);
+    if (piece !== undefined) this.#memoryBytes -= costOf(piece);
     this.#inMemory.delete(this.#oldestInMemory++);
   }
 }
 
-function decode(piece: Piece): Decoded {
-  return { content: decodePiece(piece.bytes), bytes: costOf(piece) };
+/** Decodes as many of the pieces as the caller takes. */
+function* decoded(pieces: readonly Piece[]): Generator<PieceContent> {
+  for (const { bytes } of pieces) yield decodePiece(bytes);
 }

@@ -72,14 +72,17 @@ function named(config: Partial<BacklogConfig> = {}, bodyBytesTarget?: number) {
     queue.begin(
       {
         capacityBytes: () => tail.capacityBytes,
-        send: (piece, logged) => {
+        send: (piece, logged, confirm) => {
           tail.pieces.push(piece);
-          return new Promise((confirm) => sent.push({ logged, confirm }));
+          sent.push({ logged, confirm });
         },
       },
       () => append({ kind: "heartbeat", ...empty }),
     );
-  const offer = (draft: Draft) => queue.offer(draft, clock.monotonicMs() + 500);
+  const offer = (draft: Draft, dueInMs = 500) => {
+    const durable = Promise.withResolvers<number | undefined>();
+    return queue.offer(draft, clock.monotonicMs() + dueInMs, durable) ? durable.promise : undefined;
+  };
   const confirmed = async (draft: Draft): Promise<void> => {
     const piece = offer(draft);
     expect(piece).toBeDefined();
@@ -344,8 +347,8 @@ test.each([
   ["has the longest wal.maxDelay", 60_000, Infinity, 8000],
   ["must not get older than 5 s", 60_000, 5000, 4000],
 ])("a piece that %s is uploaded in time", async (_, dueInMs, maxAgeMs, waitMs) => {
-  const { clock, puts, sent, queue } = await begun({ maxAgeMs });
-  const piece = queue.offer(wal(0), clock.monotonicMs() + dueInMs);
+  const { clock, puts, sent, offer } = await begun({ maxAgeMs });
+  const piece = offer(wal(0), dueInMs);
   sent.at(-1)?.confirm();
   await piece;
   clock.advance(waitMs);

@@ -4,7 +4,7 @@ import { codeOf } from "../../base/testing/error-code.ts";
 import type { FileTail } from "./file-tail.ts";
 import { PAGE_BYTES, PAIR_BYTES, SECTOR_BYTES } from "./tail-sectors.ts";
 import { PIECE_OVERHEAD_BYTES } from "./tail.ts";
-import { BASE, lastOf, pieceOf, TailVolume } from "./testing/tail-volume.ts";
+import { BASE, lastOf, pieceOf, settled, TailVolume } from "./testing/tail-volume.ts";
 
 const LOGGED_BEHIND = 3;
 /** The ring follows here. Its pages are synced before a record refers to them. */
@@ -18,6 +18,11 @@ function append(tail: FileTail, connection: string, number: number): Promise<voi
 
 async function appendAll(tail: FileTail, connection: string, last: number): Promise<void> {
   for (let number = 1; number <= last; number++) await append(tail, connection, number);
+}
+
+/** Makes the next pieces wait for a moment, so that they share one write. */
+function keepBusy(tail: FileTail): void {
+  tail.trim("another connection", 0);
 }
 
 describe("the base of a tail", () => {
@@ -65,13 +70,13 @@ describe("the base of a tail", () => {
     expect(await codeOf(tail.append("a", pieceOf("a", 71), 70))).toBe("DiskFull");
   });
 
-  test("stores nearly every small piece with one write of a page and its copy, and one sync", async () => {
+  test("stores nearly every small piece with one synced write of a page and its copy", async () => {
     const volume = new TailVolume();
     const calls: string[] = [];
-    volume.wrap = (handle) => ({
+    volume.wrap = (handle, _path, mode) => ({
       ...handle,
       write: (bytes, at) => {
-        calls.push(`write ${bytes.length} at ${at % PAIR_BYTES}`);
+        calls.push(`${mode} ${bytes.length} at ${at % PAIR_BYTES}`);
         return handle.write(bytes, at);
       },
       sync: async () => void calls.push("sync"),
@@ -82,7 +87,7 @@ describe("the base of a tail", () => {
       await tail.append("a", { number, bytes: Buffer.alloc(200) }, number - 1);
       costs.push(calls.splice(0).join(", "));
     }
-    expect(costs.filter((cost) => cost === "write 8192 at 0, sync")).toHaveLength(196);
+    expect(costs.filter((cost) => cost === "writeThrough 8192 at 0")).toHaveLength(196);
   });
 
   test("shares a sync among waiting pieces, also if they fill the ring twice", async () => {
@@ -90,9 +95,17 @@ describe("the base of a tail", () => {
     const tail = volume.start();
     await tail.prepare(1);
     let syncs = 0;
-    volume.wrap = (handle) => ({ ...handle, sync: () => handle.sync().then(() => void syncs++) });
+    volume.wrap = (handle, _path, mode) => ({
+      ...handle,
+      write: (...args) => {
+        if (mode === "writeThrough") syncs++;
+        return handle.write(...args);
+      },
+      sync: () => handle.sync().then(() => void syncs++),
+    });
     await append(tail, "a", 1);
     syncs = 0;
+    keepBusy(tail);
     const appends = Array.from({ length: 29 }, (_, at) => append(tail, "a", at + 2));
     const read = lastOf(tail, "a", 28);
     await Promise.all([...appends, append(tail, "a", 31)]);
@@ -129,7 +142,10 @@ describe("the base of a tail", () => {
     let isFailing = false;
     volume.wrap = (handle) => ({
       ...handle,
-      sync: () => (isFailing ? Promise.reject(new Error("EIO")) : handle.sync()),
+      write: async (...args) => {
+        await handle.write(...args);
+        if (isFailing) throw new Error("EIO");
+      },
     });
     const tail = await volume.prepared();
     await append(tail, "a", 1);
@@ -178,8 +194,11 @@ describe("the base of a tail", () => {
     };
     volume.wrap = (handle) => ({
       ...handle,
-      write: (...args) => (isFailing && call === "write" ? fail() : handle.write(...args)),
-      sync: () => (isFailing && call === "sync" ? fail() : handle.sync()),
+      write: async (...args) => {
+        // A write whose sync fails has changed the kernel's cache.
+        await (isFailing && call === "write" ? settled() : handle.write(...args));
+        if (isFailing) await fail();
+      },
     });
     await appendAll(tail, "a", 2);
     isFailing = true;
@@ -194,6 +213,41 @@ describe("the base of a tail", () => {
     expect(await codeOf(append(tail, "a", 3))).toBe("Error: EIO");
     await appendAll(tail, "b", 2);
     expect(await lastOf(tail, "b", 0)).toBe(2);
+  });
+
+  const harms = {
+    removed: ({ disk }: TailVolume) => disk.unlink(BASE),
+    truncated: ({ disk, bytes }: TailVolume) => disk.truncate(disk.file(BASE), bytes.length - 1),
+    replaced: ({ disk, bytes }: TailVolume) => {
+      disk.write(disk.create(`${BASE}.new`), bytes.slice(), 0, BASE);
+      disk.rename(`${BASE}.new`, BASE);
+    },
+  };
+  test.each(Object.entries(harms).flatMap((harm) => [0, 3000].map((ms) => [...harm, ms] as const)))(
+    "confirms no piece after its file was %s (%#)",
+    async (_, harm, restMs) => {
+      const volume = new TailVolume();
+      const tail = await volume.prepared();
+      await append(tail, "a", 1);
+      volume.clock.advance(restMs);
+      await append(tail, "a", 2);
+      await append(tail, "a", 3);
+      harm(volume);
+      expect(await codeOf(append(tail, "a", 4))).toBe("TailRefused");
+    },
+  );
+
+  test.each([
+    ["one copy", PAGE_BYTES, undefined],
+    ["both copies", PAIR_BYTES, "TailRefused"],
+  ])("notices within a second whether it has an ID after losing %s", async (_, length, code) => {
+    const volume = new TailVolume();
+    const tail = await volume.prepared();
+    await append(tail, "a", 1);
+    volume.disk.write(volume.disk.file(BASE), Buffer.alloc(length), 0, BASE);
+    volume.clock.advance(1000);
+    const error = await append(tail, "a", 2).catch((thrown: { code: string }) => thrown);
+    expect(error?.code).toBe(code);
   });
 
   test("reads the other copy if the disk can't read one", async () => {
@@ -251,6 +305,7 @@ describe("a power failure", () => {
               (_, at) => sent + at + 1,
             );
             sent += batch.length;
+            if (batch.length > 1) keepBusy(tail);
             await Promise.all(batch.map((number) => append(tail, connection, number)));
             synced = sent;
           }
@@ -286,6 +341,7 @@ describe("a power failure", () => {
     const tail = await volume.prepared();
     await append(tail, "a", 1);
     const resumed = volume.bytes.slice();
+    keepBusy(tail);
     await Promise.all([append(tail, "a", 3), append(tail, "a", 4)]);
 
     const first = second - SECTOR_BYTES;

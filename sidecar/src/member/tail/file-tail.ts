@@ -1,6 +1,5 @@
 import { dirname } from "node:path";
 import type { Clock } from "../../base/clock.ts";
-import { Mutex } from "../../base/concurrency/mutex.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { hasCode, type MetaMasterError } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
@@ -67,9 +66,10 @@ export class FileTail implements Tail {
   readonly #paths: TailPaths;
   readonly #baseBytes: number;
   readonly #deps: FileTailDeps;
-  readonly #mutex = new Mutex();
+  /** The newest operation, until it has ended. Never rejects. */
+  #newest: Promise<void> | undefined;
   readonly #reads = new Set<Read>();
-  /** The last call in the mutex's queue, if it is an append that hasn't started. */
+  /** The newest operation, if it is an append that hasn't started. */
   #waiting: { readonly batch: Batch; readonly synced: Promise<void> } | undefined;
   #unwrittenBytes = 0;
   #writer: TailWriter | undefined;
@@ -155,17 +155,20 @@ export class FileTail implements Tail {
     }
     if (this.#refusal?.connection === connection) return Promise.reject(this.#refusal.error);
 
-    let waiting = this.#waiting;
-    const previous = waiting?.batch.pieces.at(-1)?.number;
-    if (waiting?.batch.connection !== connection || previous !== piece.number - 1) {
-      const batch = { connection, epoch: this.#epoch, pieces: [], logged };
-      waiting = { batch, synced: this.#inOrder(() => this.#write(batch)) };
-      this.#waiting = waiting;
-    }
-    waiting.batch.pieces.push(piece);
-    waiting.batch.logged = Math.max(waiting.batch.logged, logged);
     this.#unwrittenBytes += costOf(piece);
-    return waiting.synced;
+    const waiting = this.#waiting;
+    const previous = waiting?.batch.pieces.at(-1)?.number;
+    if (waiting?.batch.connection === connection && previous === piece.number - 1) {
+      waiting.batch.pieces.push(piece);
+      waiting.batch.logged = Math.max(waiting.batch.logged, logged);
+      return waiting.synced;
+    }
+
+    const batch = { connection, epoch: this.#epoch, pieces: [piece], logged };
+    const mustWait = this.#newest !== undefined;
+    const synced = this.#inOrder(() => this.#write(batch));
+    if (mustWait) this.#waiting = { batch, synced };
+    return synced;
   }
 
   /** Removes the overflow files that are no longer needed, in the background. */
@@ -220,12 +223,18 @@ export class FileTail implements Tail {
   }
 
   /**
-   * Runs `work` after all earlier operations. It also closes the waiting batch of appends, so that
-   * no later piece overtakes `work`.
+   * Runs `work` after all earlier operations, and at once if there are none, which a `Mutex` would
+   * not. It also closes the waiting batch of appends, so that no later piece overtakes `work`.
    */
   #inOrder<T>(work: () => Promise<T>): Promise<T> {
     this.#waiting = undefined;
-    return this.#mutex.runExclusive(work);
+    const result = this.#newest?.then(work) ?? work();
+    const forget = (): void => {
+      if (this.#newest === ended) this.#newest = undefined;
+    };
+    const ended = result.then(forget, forget);
+    this.#newest = ended;
+    return result;
   }
 
   /** Writes and syncs the pieces of a batch that are not stored yet. */
@@ -249,8 +258,12 @@ export class FileTail implements Tail {
       const { last } = writer.head;
       if (first > last + 1) throw this.#refuse(connection, gapError());
       if (this.#reads.size > 0) await this.#readsEnded(logged);
-      const open = writer;
-      await this.#change(connection, () => open.append(pieces.slice(last + 1 - first), logged));
+      try {
+        await writer.append(pieces.slice(last + 1 - first), logged);
+      } catch (error) {
+        await this.#recordFailure(connection, error);
+        throw error;
+      }
     } finally {
       for (const piece of pieces) this.#unwrittenBytes -= costOf(piece);
     }
@@ -278,7 +291,7 @@ export class FileTail implements Tail {
         await this.#repair(base);
         const end = await base.journal.read();
         if ("damage" in end) return;
-        const writer = await TailWriter.resume(fs, base, end);
+        const writer = await TailWriter.resume(this.#deps, base, end);
         await writer.trim(logged);
         await writer.idle();
       });
@@ -290,12 +303,17 @@ export class FileTail implements Tail {
     try {
       return await work();
     } catch (error) {
-      this.#refuse(connection, error);
-      this.#hasFailed = true;
-      this.#isRepaired = false;
-      await this.#closeWriter();
+      await this.#recordFailure(connection, error);
       throw error;
     }
+  }
+
+  /** Ends the connection and closes its files, because a write to them has failed. */
+  async #recordFailure(connection: string, error: unknown): Promise<void> {
+    this.#refuse(connection, error);
+    this.#hasFailed = true;
+    this.#isRepaired = false;
+    await this.#closeWriter();
   }
 
   /** Refuses all further pieces of the connection, and returns the error that they get. */
@@ -325,16 +343,16 @@ export class FileTail implements Tail {
       }
 
       if (isStored && !("damage" in end)) {
-        this.#writer = await TailWriter.resume(fs, base, end);
+        this.#writer = await TailWriter.resume(this.#deps, base, end);
       } else if (pieces[0]?.number === 1) {
         const key = Buffer.from(random.bytes(6)).readUIntLE(0, 6);
-        this.#writer = await TailWriter.begin(fs, base, end, { connection, epoch, key });
+        this.#writer = await TailWriter.begin(this.#deps, base, end, { connection, epoch, key });
         this.#hasFailed = false;
       } else {
         return undefined;
       }
     } finally {
-      if (this.#writer === undefined) await base.handle.close();
+      if (this.#writer === undefined) await base.close();
     }
 
     // This always syncs, because an earlier process may have crashed right after the removal.
@@ -375,7 +393,7 @@ export class FileTail implements Tail {
         const reader = new StreamReader(fs, base, end.head, Buffer.concat(end.rest));
         return { last: end.head.last, pieces: await reader.pieces(after, bytesMax) };
       } finally {
-        await base.handle.close();
+        await base.close();
       }
     };
 
@@ -530,7 +548,7 @@ export class FileTail implements Tail {
     try {
       return base && (await use(base));
     } finally {
-      await base?.handle.close();
+      await base?.close();
     }
   }
 

@@ -12,7 +12,7 @@ import {
 } from "../../log/format/entry.ts";
 import { parseSequences } from "../../log/format/entry-header.ts";
 import { parseJson } from "../../log/format/file-set-json.ts";
-import { decodeOperations, encodeOperations } from "../../log/format/operation-codec.ts";
+import { decodeOperations, encodeAfterText } from "../../log/format/operation-codec.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { PIECE_OVERHEAD_BYTES } from "./tail.ts";
 
@@ -81,10 +81,17 @@ function operationCost(operation: Operation): number {
  */
 export function encodePiece(content: PieceContent): Uint8Array {
   const { kind, more, wallTimeMs, sequences, operations } = content;
-  // The four zeros reserve the space for the length.
-  const text = Buffer.from(`0000${JSON.stringify({ kind, more, wallTimeMs, sequences })}`);
-  text.writeUInt32LE(text.length - 4);
-  return Buffer.concat([text, ...encodeOperations(operations)]);
+  const text = JSON.stringify({ kind, more, wallTimeMs, sequences });
+  return encodeAfterText(text, operations, pieceCost(content));
+}
+
+/**
+ * Throws `TailDamaged` if an encoded piece can't be decoded, so that no tail gets what its owner
+ * would later refuse to read. It skips a piece that only continues files. Their names have passed
+ * this check or that of the log, and the rest is numbers.
+ */
+export function checkReadable({ operations }: PieceContent, bytes: Uint8Array): void {
+  if (!operations.every((each) => each.type === "append" && each.offset > 0)) decodePiece(bytes);
 }
 
 /**

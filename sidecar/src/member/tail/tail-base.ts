@@ -1,7 +1,7 @@
 import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
 import { MIB } from "../../log/format/entry.ts";
-import { EMPTY_HEAD, JOURNAL_AT, TailJournal } from "./tail-journal.ts";
+import { EMPTY_HEAD, JOURNAL_AT, TailJournal, type BaseHandles } from "./tail-journal.ts";
 import { PAGE_PAYLOAD_BYTES, Pages, PAIR_BYTES, RUN_PAGES, tailError } from "./tail-sectors.ts";
 
 /** Each of these sectors of the first page has the whole identity. */
@@ -35,14 +35,16 @@ export interface Identity {
 export class TailBase {
   readonly folder: string;
   readonly handle: FileHandle;
+  readonly #writeThrough: FileHandle;
   readonly identity: Identity;
   readonly journal: TailJournal;
 
-  private constructor(folder: string, handle: FileHandle, identity: Identity) {
+  private constructor(folder: string, handles: BaseHandles, identity: Identity) {
     this.folder = folder;
-    this.handle = handle;
+    this.handle = handles.handle;
+    this.#writeThrough = handles.writeThrough;
     this.identity = identity;
-    this.journal = new TailJournal(handle, identity.halfPages);
+    this.journal = new TailJournal(handles, identity.halfPages);
   }
 
   /**
@@ -60,7 +62,8 @@ export class TailBase {
     try {
       const identity = decodeIdentity(await Pages.read(handle, 0, 1), path);
       if (identity === undefined) throw tailError("TailDamaged", folder, "has no readable ID");
-      return new TailBase(folder, handle, identity);
+      const writeThrough = mode === "read" ? handle : await fs.open(path, "writeThrough");
+      return new TailBase(folder, { handle, writeThrough }, identity);
     } catch (error) {
       await handle.close();
       throw error;
@@ -88,10 +91,21 @@ export class TailBase {
 
     await createFilled(fs, basePath(folder), bytes, async (handle) => {
       await encodeIdentity(identity).write(handle);
-      const journal = new TailJournal(handle, identity.halfPages);
+      const journal = new TailJournal({ handle, writeThrough: handle }, identity.halfPages);
       const place = await journal.format();
       if (isEmpty) await journal.restart(place, EMPTY_HEAD, Buffer.alloc(0));
     });
+  }
+
+  /** Returns whether a later `open` would still find this tail's ID in the file. */
+  async hasId(): Promise<boolean> {
+    const pages = await Pages.read(this.handle, 0, 1);
+    return decodeIdentity(pages, basePath(this.folder))?.id === this.identity.id;
+  }
+
+  /** Closes the file. */
+  async close(): Promise<void> {
+    await Promise.all([...new Set([this.handle, this.#writeThrough])].map((each) => each.close()));
   }
 
   /** Returns the position of the ring's first page in the file. */

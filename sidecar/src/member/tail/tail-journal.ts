@@ -56,20 +56,11 @@ export const EMPTY_HEAD: Head = {
   nextDistance: 0,
 };
 
-/** These fields of a head take 6 bytes each, in this order. */
-const NUMBERS = [
-  "epoch",
-  "key",
-  "last",
-  "logged",
-  "firstSector",
-  "pages",
-  "nextNumber",
-  "nextDistance",
-] as const;
+/** How many numbers of 6 bytes a head has. */
+const NUMBERS = 8;
 /** A record begins with its length. The numbers follow, and then the connection with its length. */
 const NUMBERS_AT = 4;
-const CONNECTION_AT = NUMBERS_AT + 6 * NUMBERS.length + 1;
+const CONNECTION_AT = NUMBERS_AT + 6 * NUMBERS + 1;
 
 /** The `nextNumber` in the label of a record's first sector. Its other sectors have 0. */
 const RECORD_START = 1;
@@ -106,23 +97,30 @@ interface JournalRecord {
   readonly place: Place;
 }
 
+/** A base file that is open twice. Both are the same handle if no record has to be durable. */
+export interface BaseHandles {
+  readonly handle: FileHandle;
+  readonly writeThrough: FileHandle;
+}
+
 /** Reads and writes the journal of an open base file. */
 export class TailJournal {
   readonly #handle: FileHandle;
+  /** The same file in the mode `writeThrough`, so that a record takes a single call. */
+  readonly #writeThrough: FileHandle;
   readonly #halfPages: number;
+  /** The pages from which records are written, by their position. All their sectors are valid. */
+  readonly #written: (Pages | undefined)[] = [];
 
-  constructor(handle: FileHandle, halfPages: number) {
+  constructor({ handle, writeThrough }: BaseHandles, halfPages: number) {
     this.#handle = handle;
+    this.#writeThrough = writeThrough;
     this.#halfPages = halfPages;
   }
 
   /** Fills a new journal with empty sectors. Without a record it counts as damaged. Doesn't sync. */
   async format(): Promise<Place> {
-    const pages = new Pages(JOURNAL_AT, 2 * this.#halfPages);
-    for (let sector = 0; sector < pages.count * PAGE_SECTORS; sector++) {
-      pages.set(sector, EMPTY_LABEL);
-    }
-    await pages.write(this.#handle);
+    await emptyPages(0, 2 * this.#halfPages).write(this.#handle);
     return { generation: 0, page: this.#halfPages, pages: 0 };
   }
 
@@ -133,10 +131,14 @@ export class TailJournal {
   }
 
   /** Appends a record to the half in use, which must have room, and syncs it. */
-  async append(before: JournalEnd, head: Head, bytes: Buffer): Promise<JournalEnd> {
-    const { generation, page, pages } = before.place;
-    const place = await this.#write(generation + 1, page + pages, head, bytes);
-    return { head, rest: [...before.rest, bytes], place };
+  append(before: JournalEnd, head: Head, bytes: Buffer): Promise<JournalEnd> {
+    const { generation, page, pages: count } = before.place;
+    const pages = this.#encode(generation + 1, page + count, head, bytes);
+    const synced = pages.write(this.#writeThrough);
+    // This runs while the disk syncs.
+    const place = { generation: generation + 1, page: page + count, pages: pages.count };
+    const end = { head, rest: [...before.rest, bytes], place };
+    return synced.then(() => end);
   }
 
   /**
@@ -145,11 +147,10 @@ export class TailJournal {
    */
   async restart(before: Place, head: Head, rest: Buffer): Promise<JournalEnd> {
     const page = before.page < this.#halfPages ? this.#halfPages : 0;
-    return {
-      head,
-      rest: [rest],
-      place: await this.#write(before.generation + 1, page, head, rest),
-    };
+    const generation = before.generation + 1;
+    const pages = this.#encode(generation, page, head, rest);
+    await pages.write(this.#writeThrough);
+    return { head, rest: [rest], place: { generation, page, pages: pages.count } };
   }
 
   /** Reads the journal. It leaves out the last record if a power failure has torn it. */
@@ -204,20 +205,24 @@ export class TailJournal {
     return Pages.read(this.#handle, JOURNAL_AT, 2 * this.#halfPages);
   }
 
-  /** Writes a record with a single call, and syncs it. */
-  async #write(generation: number, page: number, head: Head, bytes: Buffer): Promise<Place> {
+  /**
+   * Returns the pages with both copies of a record. Its unused sectors are empty, or have what an
+   * earlier record of this writer has left there, which saves computing their checksums again.
+   */
+  #encode(generation: number, page: number, head: Head, bytes: Buffer): Pages {
     const record = encodeRecord(head, bytes);
-    const pages = new Pages(JOURNAL_AT + page, pagesFor(record.length));
-    for (let sector = 0; sector < pages.count * PAGE_SECTORS; sector++) {
-      const at = sector * PAYLOAD_BYTES;
-      const label = { ...EMPTY_LABEL, stamp: generation, nextNumber: at === 0 ? RECORD_START : 0 };
-      if (at < record.length) pages.set(sector, label, record.subarray(at, at + PAYLOAD_BYTES));
-      else pages.set(sector, EMPTY_LABEL);
+    const count = pagesFor(record.length);
+    const sectors = Math.ceil(record.length / PAYLOAD_BYTES);
+    const pages =
+      count === 1
+        ? (this.#written[page] ??= emptyPages(page, 1))
+        : emptyPages(page, count, sectors);
+    for (let at = 0; at < record.length; at += PAYLOAD_BYTES) {
+      const nextNumber = at === 0 ? RECORD_START : 0;
+      const label = { key: EMPTY_LABEL.key, stamp: generation, nextNumber, nextDistance: 0 };
+      pages.set(at / PAYLOAD_BYTES, label, record.subarray(at, at + PAYLOAD_BYTES));
     }
-
-    await pages.write(this.#handle);
-    await this.#handle.sync("Data");
-    return { generation, page, pages: pages.count };
+    return pages;
   }
 
   /** Returns the content of the half that was opened last, or the reason why it is unreadable. */
@@ -248,6 +253,15 @@ export class TailJournal {
   }
 }
 
+/** Returns pages of the journal whose sectors from `firstSector` on are valid and empty. */
+function emptyPages(page: number, count: number, firstSector = 0): Pages {
+  const pages = new Pages(JOURNAL_AT + page, count);
+  for (let sector = firstSector; sector < count * PAGE_SECTORS; sector++) {
+    pages.set(sector, EMPTY_LABEL);
+  }
+  return pages;
+}
+
 function pagesFor(bytes: number): number {
   return Math.ceil(bytes / PAGE_PAYLOAD_BYTES);
 }
@@ -257,12 +271,12 @@ function headBytes({ connection }: Head): number {
 }
 
 function encodeRecord(head: Head, bytes: Buffer): Buffer {
+  const { epoch, key, last, logged, firstSector, pages, nextNumber, nextDistance } = head;
+  const numbers = [epoch, key, last, logged, firstSector, pages, nextNumber, nextDistance];
   const bytesAt = headBytes(head);
   const record = Buffer.allocUnsafe(bytesAt + bytes.length);
-  record.writeUInt32LE(record.length);
-  for (const [index, name] of NUMBERS.entries()) {
-    record.writeUIntLE(head[name], NUMBERS_AT + 6 * index, 6);
-  }
+  let at = record.writeUInt32LE(record.length);
+  for (const number of numbers) at = record.writeUIntLE(number, at, 6);
   record.writeUInt8(bytesAt - CONNECTION_AT, CONNECTION_AT - 1);
   record.write(head.connection, CONNECTION_AT);
   record.set(bytes, bytesAt);
@@ -271,11 +285,18 @@ function encodeRecord(head: Head, bytes: Buffer): Buffer {
 
 function decodeHead(record: Buffer): Head {
   const end = CONNECTION_AT + record.readUInt8(CONNECTION_AT - 1);
-  const head = { ...EMPTY_HEAD, connection: record.toString("utf8", CONNECTION_AT, end) };
-  for (const [index, name] of NUMBERS.entries()) {
-    head[name] = record.readUIntLE(NUMBERS_AT + 6 * index, 6);
-  }
-  return head;
+  const numberAt = (index: number): number => record.readUIntLE(NUMBERS_AT + 6 * index, 6);
+  return {
+    connection: record.toString("utf8", CONNECTION_AT, end),
+    epoch: numberAt(0),
+    key: numberAt(1),
+    last: numberAt(2),
+    logged: numberAt(3),
+    firstSector: numberAt(4),
+    pages: numberAt(5),
+    nextNumber: numberAt(6),
+    nextDistance: numberAt(7),
+  };
 }
 
 /**

@@ -49,11 +49,13 @@ export class Pages {
   readonly first: number;
   readonly count: number;
   readonly bytes: Buffer;
+  readonly #view: DataView;
 
   constructor(first: number, count: number) {
     this.first = first;
     this.count = count;
     this.bytes = Buffer.alloc(count * PAIR_BYTES);
+    this.#view = new DataView(this.bytes.buffer);
   }
 
   /**
@@ -88,9 +90,8 @@ export class Pages {
 
   /** Returns the copies of a sector that have the right checksum: two, one or none. */
   validCopies(sector: number): Buffer[] {
-    return COPIES.map((copy) => this.copy(sector, copy)).filter((bytes) =>
-      this.#isValid(sector, bytes),
-    );
+    const valid = COPIES.filter((copy) => this.#isValid(sector, copy));
+    return valid.map((copy) => this.copy(sector, copy));
   }
 
   /** Returns a valid copy of the sector that has this key and stamp, or undefined. */
@@ -99,8 +100,7 @@ export class Pages {
       const hasLabel =
         this.#numberAt(sector, copy, STAMP_AT) === stamp &&
         this.#numberAt(sector, copy, KEY_AT) === key;
-      const bytes = hasLabel ? this.copy(sector, copy) : undefined;
-      if (bytes !== undefined && this.#isValid(sector, bytes)) return bytes;
+      if (hasLabel && this.#isValid(sector, copy)) return this.copy(sector, copy);
     }
     return undefined;
   }
@@ -111,7 +111,7 @@ export class Pages {
     for (let sector = 0; sector < this.count * PAGE_SECTORS; sector++) {
       for (const copy of COPIES) {
         const stamp = this.#numberAt(sector, copy, STAMP_AT);
-        if (stamp > highest && this.#isValid(sector, this.copy(sector, copy))) highest = stamp;
+        if (stamp > highest && this.#isValid(sector, copy)) highest = stamp;
       }
     }
     return highest;
@@ -119,20 +119,22 @@ export class Pages {
 
   /** Encodes both copies of a sector. Zeros fill up a short payload. */
   set(sector: number, label: Label, payload?: Uint8Array): void {
-    const bytes = this.copy(sector, 0).fill(0);
-    bytes.writeUIntLE(label.key, KEY_AT, 6);
-    bytes.writeUIntLE(label.stamp, STAMP_AT, 6);
-    bytes.writeUIntLE(label.nextNumber, NEXT_NUMBER_AT, 6);
-    bytes.writeUInt32LE(label.nextDistance, NEXT_DISTANCE_AT);
-    if (payload !== undefined) bytes.set(payload, PAYLOAD_AT);
+    const at = offsetOf(sector, 0);
+    const view = this.#view;
+    setUint48(view, at + KEY_AT, label.key);
+    setUint48(view, at + STAMP_AT, label.stamp);
+    setUint48(view, at + NEXT_NUMBER_AT, label.nextNumber);
+    view.setUint32(at + NEXT_DISTANCE_AT, label.nextDistance, true);
+    if (payload !== undefined) this.bytes.set(payload, at + PAYLOAD_AT);
+    this.bytes.fill(0, at + PAYLOAD_AT + (payload?.length ?? 0), at + SECTOR_BYTES);
     this.seal(sector);
   }
 
   /** Gives copy 0 of a sector its checksum, and makes copy 1 equal to it. */
   seal(sector: number): void {
-    const bytes = this.copy(sector, 0);
-    bytes.writeUInt32LE(this.#checksum(sector, bytes));
-    this.bytes.set(bytes, offsetOf(sector, 1));
+    const at = offsetOf(sector, 0);
+    this.#view.setUint32(at, this.#checksum(sector, 0), true);
+    this.bytes.copyWithin(offsetOf(sector, 1), at, at + SECTOR_BYTES);
   }
 
   /**
@@ -143,7 +145,7 @@ export class Pages {
     let repaired = 0;
     for (let sector = 0; sector < this.count * PAGE_SECTORS; sector++) {
       if (this.copy(sector, 0).equals(this.copy(sector, 1))) continue;
-      const bad = COPIES.filter((copy) => !this.#isValid(sector, this.copy(sector, copy)));
+      const bad = COPIES.filter((copy) => !this.#isValid(sector, copy));
       const [copy] = bad;
       if (copy === undefined || bad.length > 1) continue;
       this.copy(sector, copy).set(this.copy(sector, 1 - copy));
@@ -167,14 +169,21 @@ export class Pages {
     return this.bytes.readUIntLE(offsetOf(sector, copy) + at, 6);
   }
 
-  #isValid(sector: number, bytes: Buffer): boolean {
-    return bytes.readUInt32LE() === this.#checksum(sector, bytes);
+  #isValid(sector: number, copy: number): boolean {
+    return this.#view.getUint32(offsetOf(sector, copy), true) === this.#checksum(sector, copy);
   }
 
   /** Returns a sector's CRC-32, seeded with its position so that it is valid only in that place. */
-  #checksum(sector: number, bytes: Buffer): number {
-    return crc32(bytes.subarray(KEY_AT), this.first * PAGE_SECTORS + sector);
+  #checksum(sector: number, copy: number): number {
+    const at = offsetOf(sector, copy) + KEY_AT;
+    const checked = new Uint8Array(this.#view.buffer, at, SECTOR_BYTES - KEY_AT);
+    return crc32(checked, this.first * PAGE_SECTORS + sector);
   }
+}
+
+function setUint48(view: DataView, at: number, value: number): void {
+  view.setUint32(at, value % 2 ** 32, true);
+  view.setUint16(at + 4, value / 2 ** 32, true);
 }
 
 /** Decodes the fields before a sector's payload. */

@@ -1,8 +1,9 @@
 import type { FileSystem } from "../../base/file-system.ts";
-import { baseBytes, basePath, type TailBase } from "./tail-base.ts";
+import { BasePlace, type BasePlaceDeps } from "./base-place.ts";
+import type { TailBase } from "./tail-base.ts";
 import { EMPTY_HEAD, type Head, type JournalDamage, type JournalEnd } from "./tail-journal.ts";
 import { overflowPath, TailOverflow } from "./tail-overflow.ts";
-import { PAGE_PAYLOAD_BYTES, PAGE_SECTORS, Pages, RUN_PAGES, tailError } from "./tail-sectors.ts";
+import { PAGE_PAYLOAD_BYTES, PAGE_SECTORS, Pages, RUN_PAGES } from "./tail-sectors.ts";
 import { encodePages, encodePieces, StreamReader } from "./tail-stream.ts";
 import type { Piece } from "./tail.ts";
 
@@ -15,7 +16,7 @@ const REMOVE_SHARE = 1 / 4;
 export class TailWriter {
   readonly #fs: FileSystem;
   readonly #base: TailBase;
-  readonly #inode: bigint;
+  readonly #place: BasePlace;
   readonly #overflow: TailOverflow;
   #end: JournalEnd;
   /** The pages of the stream from here on are not in overflow files. */
@@ -23,26 +24,27 @@ export class TailWriter {
   /** The overflow files have been trimmed up to this piece. */
   #trimmed = -1;
 
-  private constructor(fs: FileSystem, base: TailBase, inode: bigint, end: JournalEnd) {
+  private constructor(deps: BasePlaceDeps, base: TailBase, inode: bigint, end: JournalEnd) {
+    const { fs } = deps;
     this.#fs = fs;
     this.#base = base;
-    this.#inode = inode;
+    this.#place = new BasePlace(base, inode, deps);
     this.#overflow = new TailOverflow(fs, base.folder, base.identity.ringPages);
     this.#end = end;
     this.#overflowEnd = end.head.pages;
   }
 
   /** Continues the stream of a repaired base file, and makes its pieces certainly durable. */
-  static async resume(fs: FileSystem, base: TailBase, end: JournalEnd): Promise<TailWriter> {
+  static async resume(deps: BasePlaceDeps, base: TailBase, end: JournalEnd): Promise<TailWriter> {
     await base.journal.settle(end.place);
-    const writer = new TailWriter(fs, base, (await base.handle.stat()).inode, end);
+    const writer = new TailWriter(deps, base, (await base.handle.stat()).inode, end);
     await writer.#overflow.load();
     return writer;
   }
 
   /** Durably replaces the stream of a repaired base file by an empty one of another connection. */
   static async begin(
-    fs: FileSystem,
+    deps: BasePlaceDeps,
     base: TailBase,
     before: JournalEnd | JournalDamage,
     stream: Pick<Head, "connection" | "epoch" | "key">,
@@ -54,7 +56,7 @@ export class TailWriter {
     const end = await journal.restart(before.place, { ...EMPTY_HEAD, ...stream }, Buffer.alloc(0));
     if (isDamaged) await journal.settle(end.place);
 
-    const writer = new TailWriter(fs, base, (await base.handle.stat()).inode, end);
+    const writer = new TailWriter(deps, base, (await base.handle.stat()).inode, end);
     await writer.#overflow.load();
     writer.#overflow.remove(writer.#overflow.laps);
     return writer;
@@ -71,15 +73,15 @@ export class TailWriter {
    */
   async append(pieces: readonly Piece[], logged: number): Promise<void> {
     if (!this.#overflow.isEmpty) await this.trim(logged);
-    if (pieces.length > 0) {
-      const head = { ...this.head, last: this.head.last + pieces.length };
-      await this.#store(head, encodePieces(pieces), logged);
+    const head = { ...this.head, last: this.head.last + pieces.length };
+    const stored = pieces.length > 0 ? this.#store(head, encodePieces(pieces), logged) : undefined;
+    try {
+      // This runs while the disk syncs.
+      this.#place.check();
+    } finally {
+      if (stored !== undefined) this.#end = await stored;
     }
-
-    const file = await this.#fs.stat(basePath(this.#base.folder));
-    if (file?.inode !== this.#inode || file.size !== baseBytes(this.#base.identity)) {
-      throw tailError("TailRefused", this.#base.folder, "was removed, replaced or truncated");
-    }
+    if (this.#place.isIdCheckDue) await this.#place.checkId();
     if (!this.#overflow.isEmpty) await this.#overflow.checkOne();
   }
 
@@ -94,7 +96,7 @@ export class TailWriter {
     if (this.#unneededLaps().length === 0) return;
 
     // Otherwise a later process would expect the dropped pieces.
-    await this.#store(head, Buffer.alloc(0), logged);
+    this.#end = await this.#store(head, Buffer.alloc(0), logged);
     this.#overflow.remove(this.#unneededLaps());
   }
 
@@ -107,23 +109,27 @@ export class TailWriter {
   async close(): Promise<void> {
     await this.idle();
     // An error can be ignored, because everything that was confirmed is synced.
-    await this.#base.handle.close().catch(() => undefined);
+    await this.#base.close().catch(() => undefined);
   }
 
-  /** Adds bytes to the stream and syncs them, usually as one more record of the journal. */
-  async #store(head: Head, bytes: Buffer, logged: number): Promise<void> {
+  /**
+   * Adds bytes to the stream and syncs them, usually as one more record of the journal. Returns the
+   * journal's new end.
+   */
+  #store(head: Head, bytes: Buffer, logged: number): Promise<JournalEnd> {
     const { journal } = this.#base;
-    if (journal.hasRoom(this.#end, bytes.length)) {
-      const next = logged > head.logged ? { ...head, logged } : head;
-      this.#end = await journal.append(this.#end, next, bytes);
-      return;
-    }
+    if (!journal.hasRoom(this.#end, bytes.length)) return this.#emptyJournal(head, bytes, logged);
+    return journal.append(this.#end, logged > head.logged ? { ...head, logged } : head, bytes);
+  }
 
+  /** Does what `#store` does, by moving the journal's bytes and the new ones into pages. */
+  async #emptyJournal(head: Head, bytes: Buffer, logged: number): Promise<JournalEnd> {
     const rest = Buffer.concat([...this.#end.rest, bytes]);
     const next = await this.#writePages(await this.#dropLogged(head, rest, logged), rest);
     const incomplete = Buffer.from(rest.subarray((next.pages - head.pages) * PAGE_PAYLOAD_BYTES));
-    this.#end = await journal.restart(this.#end.place, next, incomplete);
-    this.#allocateAhead();
+    const end = await this.#base.journal.restart(this.#end.place, next, incomplete);
+    this.#allocateAhead(next);
+    return end;
   }
 
   /** Returns the head in which the pieces up to `logged` no longer hold any space. */
@@ -177,10 +183,10 @@ export class TailWriter {
   }
 
   /** Starts to allocate the files that the next lap's worth of pages would need. */
-  #allocateAhead(): void {
+  #allocateAhead(head: Head): void {
     const { ringPages } = this.#base.identity;
-    const first = firstPageOf(this.head);
-    const { pages } = this.head;
+    const first = firstPageOf(head);
+    const { pages } = head;
     if (pages - first <= ALLOCATE_SHARE * ringPages) return;
 
     // A failure matters only if the file is really needed, and then it is tried again.

@@ -27,7 +27,7 @@ afterEach(() => world.close());
 /** Starts `a` as primary, and a standby that could take over. */
 async function start(durability: (typeof CALLERS)[number]["durability"]): Promise<void> {
   const hooks = {
-    findUnprotected: async () =>
+    findUnprotected: () =>
       isUnprotected ? new MetaMasterError("WritesUnprotected", "A file is mapped.") : undefined,
     masterStarting: () => void announcedStarts++,
   };

@@ -1,6 +1,7 @@
 import type { ChangingFile } from "../../replica/ship/source/cut.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
+import type { Waiter } from "../../base/concurrency/shared-flush.ts";
 import { untilAborted } from "../../base/concurrency/scope.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { ShipperInput } from "../member-deps.ts";
@@ -180,6 +181,8 @@ export class ModelShipper implements Shipper {
   hasEnded = false;
   readonly signal = new AbortController().signal;
   isCompacting = false;
+  /** Ends the work of the barriers. */
+  #running = this.signal;
 
   constructor(disk: ModelDisk, shipped: number, { writer, problems }: ShipperInput, clock: Clock) {
     this.writer = writer;
@@ -190,6 +193,7 @@ export class ModelShipper implements Shipper {
   }
 
   async run(signal: AbortSignal): Promise<void> {
+    this.#running = signal;
     for (;;) {
       if (this.#ended !== undefined) return;
       await this.#ship(signal);
@@ -197,11 +201,16 @@ export class ModelShipper implements Shipper {
     }
   }
 
+  requestBarrier(waiter: Waiter<ShippedCut>): void {
+    this.barrier(this.#running).then(
+      (shipped) => waiter.resolve(shipped),
+      (error: unknown) => waiter.reject(error),
+    );
+  }
+
   async barrier(signal: AbortSignal): Promise<ShippedCut> {
-    const startMs = this.#clock.monotonicMs();
     await this.#ship(signal);
-    const waitedMs = this.#clock.monotonicMs() - startMs;
-    return { position: this.writer.position, waitedMs, absent: undefined, unprotectedFiles: [] };
+    return { position: this.writer.position, absent: undefined, unprotectedFiles: [] };
   }
 
   recordFileSync(): void {}
@@ -304,11 +313,11 @@ export class ModelShipper implements Shipper {
     };
 
     const pieces = always ? undefined : this.writer.pieces;
-    const piece = pieces?.offer(draft, this.#clock.monotonicMs() + UPLOAD_DELAY_MS);
-    if (piece === undefined) {
+    const durable = Promise.withResolvers<number | undefined>();
+    if (pieces?.offer(draft, this.#clock.monotonicMs() + UPLOAD_DELAY_MS, durable) !== true) {
       await this.writer.append(draft, signal);
       return;
     }
-    await untilAborted(piece, signal);
+    await untilAborted(durable.promise, signal);
   }
 }

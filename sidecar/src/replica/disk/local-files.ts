@@ -12,7 +12,7 @@ import { EMPTY_FILE_SET, type ReplicatedFile, type FileSet } from "../../log/for
 import { DataDirectory, isLeftover, type DataListing } from "./files/data-directory.ts";
 import { databaseFileKind, rootsOf } from "./files/file-set-layout.ts";
 import { EXTRA_FILES } from "./files/extra-files.ts";
-import { below, directoriesOf, type DatabaseLocation } from "./files/layout.ts";
+import { directoriesOf, type DatabaseLocation } from "./files/layout.ts";
 import { Listings } from "./files/listing.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 import { removeOwn } from "./files/own-folders.ts";
@@ -59,7 +59,7 @@ export async function listLocalFiles(
   fileSet: Files,
   own?: OwnFiles,
 ): Promise<LocalFile[]> {
-  const { fs, layout } = replica;
+  const { layout } = replica;
   const { databases, extraFiles, crashDumps } = await listDataDirectory(replica, fileSet);
   const found = await listDatabaseFiles(replica, databases);
 
@@ -68,10 +68,8 @@ export async function listLocalFiles(
     if (path !== "") found.push({ path: `${EXTRA_FILES}/${path}`, local, size: stat.size, kind });
   }
 
-  for (const path of crashDumps) {
-    const local = below(layout.layout.dataDirectory, path);
-    const stat = await fs.stat(local);
-    if (stat === undefined || own === undefined || (await own.isForeign(local, stat))) continue;
+  for (const { path, local, stat } of crashDumps) {
+    if (own === undefined || (await own.isForeign(local, stat))) continue;
     found.push({ path: `${EXTRA_FILES}/${path}`, local, size: stat.size, kind: "file" });
   }
 

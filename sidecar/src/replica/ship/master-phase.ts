@@ -9,9 +9,6 @@
  */
 import type { ShippedCut } from "./ship-types.ts";
 
-/** The answer to the barriers that one round serves. */
-export type BarrierAnswer = Omit<ShippedCut, "waitedMs">;
-
 /** The master has not started in this epoch. */
 interface NotStarted {
   readonly name: "NotStarted";
@@ -44,7 +41,7 @@ interface Shipped {
   readonly name: "Shipped";
   readonly wasStopped: boolean;
   /** The answer to all further barriers. */
-  readonly lastCut: BarrierAnswer;
+  readonly lastCut: ShippedCut;
 }
 
 export type MasterPhase = NotStarted | Starting | { readonly name: "Running" } | Exited | Shipped;

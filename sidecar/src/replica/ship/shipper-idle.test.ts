@@ -2,21 +2,20 @@ import { statSync, writeFileSync } from "node:fs";
 import { appendFile, mkdir, rename, rm, utimes, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { bench, openDatabase } from "./testing/bench-fixture.ts";
+import { untilPermitted } from "./testing/until-permitted.ts";
 import { barriersOnly } from "./testing/barriers-only.ts";
 import type { BenchOptions } from "./testing/harness.ts";
-import { HookedFileSystem, type FileCall } from "./testing/hooked-file-system.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
 afterEach(() => bench.close());
 
-/** After this time the listing of a directory is cached. */
+/** After this time a further change of a directory shows in its modification time. */
 const SETTLED_MS = 150;
 
 /**
- * A primary that has nothing to ship. By default only barriers start rounds, because the shipper
- * forgets its durable cut while a timer's round is under way.
+ * A primary that has nothing to ship. By default only barriers start rounds, because there is no
+ * permit while a timer's survey is under way.
  */
 async function idle(options: BenchOptions = {}): Promise<ModelDatabase> {
   const database = await openDatabase({ config: barriersOnly, ...options });
@@ -25,22 +24,9 @@ async function idle(options: BenchOptions = {}): Promise<ModelDatabase> {
   bench.start();
   await database.put(1);
   await bench.checkpoint();
-  await sleep(SETTLED_MS);
-  await bench.barrier();
-  await bench.barrier();
+  await untilPermitted();
   return database;
 }
-
-test("a barrier without new writes only compares sizes", async () => {
-  const fs = new HookedFileSystem(new NodeFileSystem());
-  await idle({ fs });
-  const calls: FileCall[] = [];
-  fs.before = (call) => void calls.push(call);
-  await bench.barrier();
-  expect(new Set(calls)).toEqual(new Set(["stat"]));
-  // The directory, a WAL, CURRENT, the MANIFEST, and the extra file with its directory.
-  expect(calls.length).toBeLessThanOrEqual(8);
-});
 
 const notes = (): string => `${bench.directory}/notes`;
 const changes: readonly (readonly [string, (database: ModelDatabase) => Promise<unknown>])[] = [
@@ -107,7 +93,7 @@ test.each(changes)("one of the changing files shows %s", async (_, write) => {
 test("one of the changing files shows data in a file that has looked like a crash dump", async () => {
   await idle();
   writeFileSync(`${notes()}/a.hprof`, "");
-  await bench.barrier();
+  await untilPermitted();
   const before = marks();
   writeFileSync(`${notes()}/a.hprof`, "rows");
   expect(marks()).not.toEqual(before);
@@ -122,9 +108,7 @@ test("no changing files are named while an extra file may still be written", asy
   await bench.barrier();
   expect(bench.shipper.changingFiles()).toEqual([]);
   await utimes(`${notes()}/a`, mtime, mtime);
-  await sleep(SETTLED_MS);
-  await bench.barrier();
-  await bench.barrier();
+  await untilPermitted();
   expect(bench.shipper.changingFiles()).not.toEqual([]);
 });
 
@@ -142,9 +126,9 @@ test.each(detours)(
   async (_, change, undo) => {
     await idle({ config: {} });
     bench.writer.away();
-    // Rounds without a caller ship both changes. The disk then equals the last durable cut again.
+    // Rounds without a caller ship both changes. The disk then equals an earlier cut again.
     await change();
-    await sleep(SETTLED_MS);
+    await bench.until(() => bench.writer.waiting > 0);
     await undo();
     await sleep(SETTLED_MS);
     const barrier = bench.barrier();

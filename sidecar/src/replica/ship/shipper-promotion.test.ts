@@ -3,6 +3,7 @@ import { walFileName } from "../../rocksdb/file-names.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { afterBarrier, bench, openDatabase, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
+import { untilPermitted } from "./testing/until-permitted.ts";
 
 afterEach(() => bench.close());
 
@@ -44,6 +45,14 @@ const starts = [
   ["promotion", promote],
   ["restart in place", restart],
 ] as const;
+
+test("after a promotion, a WAL that the master has not touched needs no surveys", async () => {
+  await promote();
+  await untilPermitted();
+  const witnesses = bench.shipper.changingFiles();
+  await bench.barrier();
+  expect(bench.shipper.changingFiles()).toBe(witnesses);
+});
 
 const kindsSince = (length: number): string[] =>
   bench.writer.entries.slice(length).map(({ header }) => header.kind);

@@ -20,6 +20,11 @@ export class CountingFileSystem extends HookedFileSystem {
         this.readBytes += got;
         return got;
       },
+      readNow: (target, position) => {
+        const got = file.readNow(target, position);
+        this.readBytes += got;
+        return got;
+      },
       write: (bytes, position) => {
         this.writtenBytes += bytes.length;
         return file.write(bytes, position);

@@ -64,7 +64,7 @@ export async function appendUndoGroup(
     await deps.append(draft);
   };
 
-  const config = { kind: "checkpoint", isGroup: true, bodyBytesMax: deps.bodyBytesMax } as const;
+  const config = { kind: "checkpoint", bodyBytesMax: deps.bodyBytesMax } as const;
   const sink = {
     append,
     get bodyBytesTarget() {

@@ -1,5 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { SystemClock } from "../../base/system/system-clock.ts";
+import type { BarrierCaller } from "../../member/rules/acknowledgement.ts";
 import { BarrierGuard } from "./barrier-guard.ts";
 import type { Inspection } from "./master-inspector.ts";
 import type { UnprotectedFiles } from "./protection.ts";
@@ -76,13 +77,19 @@ const rows: readonly Row[] = [
   ).map((reason): Row => [`a file that is only ${reason}`, {}, { reason }, ""]),
 ];
 
+/** Asks the guard as a barrier does. */
+async function refusalFor(guard: BarrierGuard, caller: BarrierCaller, files: UnprotectedFiles) {
+  await guard.inspectIfDue(caller, signal);
+  return guard.findRefusal(caller, files);
+}
+
 test.each(rows)(
   "the first barriers after a start go by %s",
   async (_what, found, file, refused) => {
     const files = file === undefined ? [] : [{ path: "x", ...file }];
     const callers = [];
     for (const caller of CALLERS) {
-      const refusal = await guardOf(found).guard.findRefusal(caller, files, signal);
+      const refusal = await refusalFor(guardOf(found).guard, caller, files);
       if (refusal !== undefined) callers.push(caller);
     }
     expect(callers.join(" ")).toBe(refused);
@@ -93,39 +100,39 @@ test("barriers inspect each run of the master until it has a database, and then 
   const { guard, master, inspector } = guardOf({ hasDatabase: false });
   // A periodic inspection has read the OPTIONS of the previous run.
   inspector.latest = inspection();
-  await guard.findRefusal("Reply", [], signal);
+  await refusalFor(guard, "Reply", []);
   master.state = {};
-  for (let count = 0; count < 3; count++) await guard.findRefusal("Reply", [], signal);
+  for (let count = 0; count < 3; count++) await refusalFor(guard, "Reply", []);
   expect(master.inspections).toBe(2);
 
   guard.recordMasterStart();
   master.state = { manualWalFlush: ["db"] };
-  expect(await guard.findRefusal("Reply", [], signal)).toMatchObject({ code: "WritesUnprotected" });
+  expect(await refusalFor(guard, "Reply", [])).toMatchObject({ code: "WritesUnprotected" });
 });
 
 test("the barriers of a start inspect the master once, and the first after it does so again", async () => {
   const { guard, master } = guardOf({});
   master.hasStarted = false;
-  for (let count = 0; count < 3; count++) await guard.findRefusal("Sync", [], signal);
+  for (let count = 0; count < 3; count++) await refusalFor(guard, "Sync", []);
   Object.assign(master, {
     hasStarted: true,
     state: { outsideDatabases: ["/x"], outside: ["/x/LOCK"] },
   });
-  expect(await guard.findRefusal("Sync", [], signal)).toBeDefined();
+  expect(await refusalFor(guard, "Sync", [])).toBeDefined();
   expect(master.inspections).toBe(2);
 });
 
 test("an inspection that fails refuses nothing", async () => {
   const { guard } = guardOf(new Error("no permission"));
-  expect(await guard.findRefusal("Reply", [], signal)).toBeUndefined();
+  expect(await refusalFor(guard, "Reply", [])).toBeUndefined();
 });
 
 test("a refusal ends within a second of its cause", async () => {
   const { guard, master } = guardOf({ mapped: ["x"] });
-  await guard.findRefusal("Reply", [], signal);
+  await refusalFor(guard, "Reply", []);
   expect(guard.problem([])).toBeDefined();
   Object.assign(master, { state: {}, nowMs: 1000 });
-  expect(await guard.findRefusal("Reply", [], signal)).toBeUndefined();
+  expect(await refusalFor(guard, "Reply", [])).toBeUndefined();
   expect(guard.problem([])).toBeUndefined();
 });
 
@@ -133,7 +140,7 @@ test("with Async, the status has a problem only while calls are refused", async 
   const { guard, master } = guardOf({}, "Async");
   const files = [{ path: "x", reason: "Name" }] as const;
   expect(guard.problem(files)).toBeUndefined();
-  await guard.findRefusal("Call", files, signal);
+  await refusalFor(guard, "Call", files);
   expect(guard.problem(files)).toBeDefined();
   master.nowMs = 60_000;
   expect(guard.problem(files)).toBeUndefined();
@@ -142,7 +149,7 @@ test("with Async, the status has a problem only while calls are refused", async 
 test("a bulk load without the WAL is not refused if the master has used its WAL for clients", async () => {
   const { master, guard } = guardOf({});
   const files = [{ path: "x/", reason: "NoWal" }] as const;
-  const refusal = () => guard.findRefusal("Reply", files, signal);
+  const refusal = () => refusalFor(guard, "Reply", files);
   expect(await refusal()).toMatchObject({ code: "WritesUnprotected" });
   master.usesWal = true;
   expect([await refusal(), guard.problem(files)]).toEqual([undefined, undefined]);

@@ -33,12 +33,17 @@ export class BarrierRetry {
    * `signal` aborts.
    */
   async retryUntilSuccess(barrier: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
-    const { clock, logger } = this.#deps;
+    const { clock } = this.#deps;
     const onError = (error: unknown): void => this.logFailure(error);
     await retry({ clock, signal, pauseMs: BARRIER_RETRY, onError }, barrier);
+    this.logRecovery();
+  }
+
+  /** Logs that a barrier has succeeded, if a failure was logged before it. */
+  logRecovery(): void {
     if (!this.#isFailing) return;
     this.#isFailing = false;
-    logger.info({}, this.#texts.continues);
+    this.#deps.logger.info({}, this.#texts.continues);
   }
 
   /** Logs a warning about `error`, unless one was logged since the last successful barrier. */

@@ -157,6 +157,24 @@ test("predicted replay: the WAL since the last checkpoint, or what a standby hol
   expect(standby.some((line) => line.startsWith("metamaster_snapshot_age_seconds "))).toBe(false);
 });
 
+test.each([1, 256, 1000])(
+  "a scrape has all of %i writes, and none of a removed database",
+  async (count) => {
+    const lines = await linesOf(base, (metrics) => {
+      for (let write = 0; write < count; write++) {
+        for (const database of ["meta", "gone"]) metrics.recordShippedWal(database, 10);
+        metrics.recordBarrier(2);
+      }
+      metrics.recordShippedWal("gone", 10);
+      metrics.databaseRemoved("gone");
+    });
+    expect(lines.filter((line) => line.startsWith("metamaster_wal_shipped_bytes_total"))).toEqual([
+      `metamaster_wal_shipped_bytes_total{database="meta"} ${10 * count}`,
+    ]);
+    expect(lines).toContain(`metamaster_barrier_duration_seconds_count ${count}`);
+  },
+);
+
 test("the phases of a promotion, and the reason of a halt", async () => {
   const record: FailoverRecord = {
     kind: "Failover",

@@ -21,6 +21,9 @@ const REPLAY_BYTES_PER_SECOND = 80e6;
 /** The histogram boundaries for the latency of requests and barriers. */
 const SECONDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30];
 
+/** How many barriers may wait to be counted if nobody reads the metrics. */
+const UNCOUNTED_MAX = 256;
+
 export interface MemberMetricsDeps {
   readonly status: () => MemberStatus;
   readonly problems: () => readonly Problem[];
@@ -49,6 +52,8 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
   readonly #described: { name: string; type: string; labels: readonly string[]; help: string }[] =
     [];
   readonly #walSinceCheckpoint = { bytes: 0 };
+  /** What each write adds to the metrics. Counting it in batches takes much less time. */
+  readonly #uncounted = { walBytes: new Map<string, number>(), barrierMs: [] as number[] };
   readonly #bucketRequests = this.#addCounter(
     "bucket_requests_total",
     "Requests to the bucket, including retries",
@@ -449,7 +454,8 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
    */
   recordShippedWal(database: string, bytes: number): void {
     this.onWalShipped?.();
-    this.#walBytes.inc({ database }, bytes);
+    const { walBytes } = this.#uncounted;
+    walBytes.set(database, (walBytes.get(database) ?? 0) + bytes);
     this.#walSinceCheckpoint.bytes += bytes;
   }
 
@@ -473,7 +479,15 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
 
   /** Records how long a barrier took. */
   recordBarrier(waitedMs: number): void {
-    this.#barrierSeconds.observe(waitedMs / 1000);
+    if (this.#uncounted.barrierMs.push(waitedMs) >= UNCOUNTED_MAX) this.#countWrites();
+  }
+
+  /** Adds the writes since the last call to their metrics. Each scrape calls it first. */
+  #countWrites(): void {
+    const { walBytes, barrierMs } = this.#uncounted;
+    for (const [database, bytes] of walBytes) this.#walBytes.inc({ database }, bytes);
+    walBytes.clear();
+    for (const ms of barrierMs.splice(0)) this.#barrierSeconds.observe(ms / 1000);
   }
 
   /**
@@ -481,6 +495,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
    * otherwise grow without a limit.
    */
   databaseRemoved(database: string): void {
+    this.#uncounted.walBytes.delete(database);
     for (const counter of [this.#walBytes, this.#gaps]) counter.remove({ database });
   }
 
@@ -536,6 +551,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       help,
       labelNames,
       registers: [this.registry],
+      collect: () => this.#countWrites(),
     });
   }
 
@@ -561,6 +577,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       buckets,
       labelNames,
       registers: [this.registry],
+      collect: () => this.#countWrites(),
     });
   }
 

@@ -5,7 +5,7 @@ import { SeededRandom } from "../../../../sim/environment/seeded-random.ts";
 import { SimulatedFileSystem } from "../../../../sim/environment/sim-file-system.ts";
 import { SimulatedProcess } from "../../../../sim/environment/sim-process.ts";
 import { hasCode } from "../../../base/errors.ts";
-import type { FileHandle } from "../../../base/file-system.ts";
+import type { FileHandle, OpenMode } from "../../../base/file-system.ts";
 import { silent } from "../../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../../base/testing/test-clock.ts";
 import type { AcceptedLoss } from "../../../log/format/entry.ts";
@@ -25,12 +25,13 @@ const SIZES = [1, 428, 482, 2948, 30, 4100, 0, 700, 3884, 1500, 90];
 
 /** A simulated disk, on which one process after another uses a tail. */
 export class TailVolume {
-  readonly disk = new Disk(1n, () => 0);
+  /** Of the newest run. */
+  clock = new ManualClock();
+  readonly disk = new Disk(1n, () => this.clock.monotonicMs());
   readonly random: SeededRandom;
   /** Of the newest run. */
   process = new SimulatedProcess(new Scheduler(), "none");
-  clock = new ManualClock();
-  wrap = (handle: FileHandle, _path: string): FileHandle => handle;
+  wrap = (handle: FileHandle, _path: string, _mode: OpenMode): FileHandle => handle;
 
   constructor(seed = 1) {
     this.random = new SeededRandom(seed, "tail");
@@ -55,7 +56,7 @@ export class TailVolume {
     const { clock, random } = this;
     const fs = new SimulatedFileSystem(this.disk, this.process, random, AT_ONCE);
     const open = fs.open.bind(fs);
-    fs.open = async (...args) => this.wrap(await open(...args), args[0]);
+    fs.open = async (...args) => this.wrap(await open(...args), args[0], args[1]);
     return new FileTail(FOLDERS, baseBytes, { fs, clock, random, logger: silent });
   }
 

@@ -32,8 +32,8 @@ interface SkippedFile {
 /** Everything in a data directory. */
 export interface DataListing {
   readonly extraFiles: ExtraFileListing;
-  /** The crash dumps that are not replicated, relative to the data directory. */
-  readonly crashDumps: readonly string[];
+  /** The crash dumps that are not replicated. */
+  readonly crashDumps: readonly ExtraFile[];
   /** The databases that were not known before. */
   readonly found: readonly DatabaseLocation[];
   readonly skipped: readonly SkippedFile[];
@@ -80,7 +80,7 @@ interface Walk extends Required<ListOptions> {
   /** The caller already knows at least one database. */
   readonly hasKnown: boolean;
   readonly extraFiles: ExtraFile[];
-  readonly crashDumps: string[];
+  readonly crashDumps: ExtraFile[];
   readonly found: DatabaseLocation[];
   readonly skipped: SkippedFile[];
   readonly unreadable: UnreadableFile[];
@@ -224,7 +224,7 @@ export class DataDirectory {
       }
       // A file that the log has stays replicated, so that no member removes it or misses a change.
       const isNew = !isLogged(file, this.#replicatedFiles);
-      if (isNew && (await this.#crashDumps.isDump(local, stat))) walk.crashDumps.push(path);
+      if (isNew && (await this.#crashDumps.isDump(local, stat))) walk.crashDumps.push(file);
       else addExtraFile(file, walk);
     }
   }

@@ -22,8 +22,6 @@ const SEQUENCES_MAX = 128;
 
 export interface EntryBatcherConfig {
   readonly kind: Extract<EntryKind, "wal" | "checkpoint">;
-  /** True if all entries take effect together. Otherwise each takes effect by itself, in order. */
-  readonly isGroup: boolean;
   readonly bodyBytesMax: number;
 }
 
@@ -37,7 +35,7 @@ export interface AddOptions {
 
 type EntrySink = Pick<AppendQueue, "append" | "bodyBytesTarget">;
 
-/** Collects operations into an entry, and appends the entry whenever it is full. */
+/** Collects the operations of a group into an entry, and appends the entry whenever it is full. */
 export class EntryBatcher {
   readonly #appendQueue: EntrySink;
   readonly #config: EntryBatcherConfig;
@@ -61,35 +59,31 @@ export class EntryBatcher {
     return bodyBytesMax - 8 * OPERATION_BYTES;
   }
 
-  /** Returns true if all entries of this batcher take effect together. */
-  get isGroup(): boolean {
-    return this.#config.isGroup;
-  }
-
   /**
    * Returns how many data bytes of one append operation fit an empty entry at present. The number
    * changes with the upload speed.
    */
-  get partBytes(): number {
+  get #partBytes(): number {
     return EntryBatcher.operationBytesMax(this.#bodyBytes);
   }
 
   /** Returns the current size limit of an entry body: the writer's target, up to the maximum. */
+  static bodyBytes(appendQueue: EntrySink, bodyBytesMax: number): number {
+    return Math.min(bodyBytesMax, appendQueue.bodyBytesTarget ?? Infinity);
+  }
+
   get #bodyBytes(): number {
-    return Math.min(this.#config.bodyBytesMax, this.#appendQueue.bodyBytesTarget ?? Infinity);
+    return EntryBatcher.bodyBytes(this.#appendQueue, this.#config.bodyBytesMax);
   }
 
   /**
    * Adds an operation, and sends the entries that become full to the queue. Resolves once the next
-   * operation can be added.
-   *
-   * In a group, a large append operation is split across entries. Outside a group it isn't, because
-   * each entry must then end with a whole WAL record.
+   * operation can be added. A large append operation is split across entries.
    */
   async add(operation: Operation, { sequences, release }: AddOptions = {}): Promise<void> {
     let rest = operation;
-    while (this.isGroup && rest.type === "append" && rest.bytes.length > this.partBytes) {
-      const bytes: Uint8Array = rest.bytes.subarray(0, this.partBytes);
+    while (rest.type === "append" && rest.bytes.length > this.#partBytes) {
+      const bytes: Uint8Array = rest.bytes.subarray(0, this.#partBytes);
       await this.#add({ ...rest, bytes }, rest === operation ? { sequences } : {});
       const offset: number = rest.offset + bytes.length;
       rest = { ...rest, offset, bytes: rest.bytes.subarray(bytes.length) };
@@ -102,11 +96,10 @@ export class EntryBatcher {
    * fit, and afterwards if the entry is nearly full.
    */
   async #add(operation: Operation, { sequences, release }: AddOptions): Promise<void> {
-    const { isGroup } = this.#config;
     const bodyBytesMax = this.#bodyBytes;
     const size = sizeOf(operation);
     const isFull = this.#bytes + size > bodyBytesMax || this.#sequences.size >= SEQUENCES_MAX;
-    if (isFull && this.#operations.length > 0) await this.#flush(isGroup);
+    if (isFull && this.#operations.length > 0) await this.#flush(true);
 
     this.#operations.push(operation);
     // The WAL reader counts these bytes as shipped from now on, and won't offer them again.
@@ -118,7 +111,7 @@ export class EntryBatcher {
       this.#sequences.set(database, joinSequenceRanges(this.#sequences.get(database), sequences));
     }
 
-    if (this.#bytes > bodyBytesMax * (1 - NEARLY_FULL)) await this.#flush(isGroup);
+    if (this.#bytes > bodyBytesMax * (1 - NEARLY_FULL)) await this.#flush(true);
   }
 
   /**
@@ -170,11 +163,11 @@ export class EntryBatcher {
  */
 export async function appendGroup(
   appendQueue: AppendQueue,
-  { isReadAtOnce, ...config }: Omit<EntryBatcherConfig, "isGroup"> & { isReadAtOnce?: boolean },
+  { isReadAtOnce, ...config }: EntryBatcherConfig & { isReadAtOnce?: boolean },
   fill: (batcher: EntryBatcher) => Promise<void>,
 ): Promise<boolean> {
   const append = async (): Promise<boolean> => {
-    const batcher = new EntryBatcher(appendQueue, { ...config, isGroup: true });
+    const batcher = new EntryBatcher(appendQueue, config);
     try {
       await fill(batcher);
       return await batcher.close();

@@ -9,7 +9,7 @@ import type { ReplicatedPath, Operation, SequenceRange } from "../../../log/form
 import { objectsIn } from "../../../log/format/mutable-file-set.ts";
 import { walNumberOf } from "../../../log/format/database-name.ts";
 import { appendGroup, EntryBatcher } from "../append/entry-batcher.ts";
-import { addChunk, type ShipWalDeps } from "../append/ship-wal.ts";
+import { addChunk, type AppendWalDeps } from "../append/add-chunk.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
 import type { ShippedExtraFiles } from "../source/shipped-extra-files.ts";
@@ -41,7 +41,7 @@ export interface CheckpointPlan {
   readonly requirement: number;
 }
 
-export interface AppendCheckpointDeps extends ShipWalDeps {
+export interface AppendCheckpointDeps extends AppendWalDeps {
   readonly databases: () => readonly ShippedDatabase[];
   readonly shipped: ShippedFileSet;
   readonly extraFiles: ShippedExtraFiles;

@@ -4,7 +4,6 @@ import {
   resolveAll,
   SharedFlush,
   type Batch,
-  type FlushOutcome,
   type Waiter,
 } from "../../../base/concurrency/shared-flush.ts";
 import { Scope } from "../../../base/concurrency/scope.ts";
@@ -127,7 +126,7 @@ export class Checkpoints {
   constructor(config: CheckpointConfig, deps: CheckpointDeps) {
     this.#config = config;
     this.#deps = { ...deps, kept: this.#kept };
-    this.#callers = new SharedFlush(deps.clock);
+    this.#callers = new SharedFlush();
     this.#lastMs = deps.clock.monotonicMs();
   }
 
@@ -155,7 +154,7 @@ export class Checkpoints {
    * position once the checkpoint is durable and its snapshot was attempted. Rejects if the
    * checkpoint fails, and for an `OnDemand` checkpoint also if its snapshot fails.
    */
-  request(reason: CheckpointReason, signal: AbortSignal): Promise<FlushOutcome<Position>> {
+  request(reason: CheckpointReason, signal: AbortSignal): Promise<Position> {
     this.#requested = reason;
     return this.#callers.wait(signal);
   }

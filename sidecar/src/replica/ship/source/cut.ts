@@ -2,8 +2,8 @@
  * A "cut" records the sizes of all of the master's files at one instant. The files up to those
  * sizes are a state that a crash could have left, so a standby can recover from them.
  *
- * The primary ships in rounds. Each round takes a cut, compares it with the file set, and appends
- * the difference to the log.
+ * The primary ships in rounds. Each round finds a cut, and appends its difference from the file set
+ * to the log. A survey measures all files for that, and a short round only the witnesses.
  */
 import type { ExtraFileListing } from "../../disk/files/extra-files.ts";
 

@@ -1,15 +1,14 @@
 import { posix } from "node:path";
-import { isDeepStrictEqual } from "node:util";
 import { MetaMasterError } from "../../../base/errors.ts";
-import { databaseName, databaseOf, walNumberOf } from "../../../log/format/database-name.ts";
+import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
 import type { ReplicatedPath } from "../../../log/format/entry.ts";
 import type { Draft } from "../../../log/log-types.ts";
 import type { FileSet } from "../../../log/format/file-set.ts";
 import { DataDirectory, type DataListing } from "../../disk/files/data-directory.ts";
-import { sameListing, type ExtraFileListing } from "../../disk/files/extra-files.ts";
-import { below, directoriesOf, type Layout } from "../../disk/files/layout.ts";
+import type { ExtraFileListing } from "../../disk/files/extra-files.ts";
+import { directoriesOf, type Layout } from "../../disk/files/layout.ts";
 import type { ManifestPositions } from "../../disk/database/covered-manifests.ts";
-import type { ChangingFile, Cut, DatabaseCut } from "./cut.ts";
+import type { Cut, DatabaseCut } from "./cut.ts";
 import { DatabaseActivity } from "./database-activity.ts";
 import { DatabaseSet, type DatabaseSetDeps } from "./database-set.ts";
 import { InheritedDatabases } from "./inherited-databases.ts";
@@ -22,11 +21,6 @@ import {
 import { CutTaker } from "./take-cut.ts";
 import type { Identities } from "../../disk/local-state.ts";
 
-/**
- * The most files that `isUnchanged` compares. With more, one round of shipping for all waiting
- * barriers costs less than a comparison for each.
- */
-const COMPARED_MAX = 16;
 /** The most unprotected files that the status lists for each reason. */
 const LISTED_MAX = 20;
 
@@ -36,6 +30,17 @@ export interface DependentChanges {
   readonly databases: readonly ShippedDatabase[];
   /** Have the extra files changed? */
   readonly extraFiles: boolean;
+}
+
+/** What a cut has found that may keep its writes from being acknowledged. */
+export interface CutFindings {
+  /**
+   * The error to report if there was no database yet, or not all that the setting `databases`
+   * lists.
+   */
+  readonly absent: MetaMasterError | undefined;
+  /** The files for which a barrier promises less than usual. A later cut may show others. */
+  readonly unprotectedFiles: readonly UnprotectedFile[];
 }
 
 /** The settings that `MasterFiles` needs. `ShipConfig` describes them. */
@@ -126,12 +131,17 @@ export class MasterFiles {
     return [
       ...this.extraFiles.unprotected,
       ...limitPerReason([...unordered, ...restless, ...skipped, ...this.#withoutWal()]),
-      ...limitPerReason(this.#crashDumps.map((path) => ({ path, reason: "CrashDump" }))),
+      ...limitPerReason(this.#crashDumps.map(({ path }) => ({ path, reason: "CrashDump" }))),
     ];
   }
 
-  /** Returns the relative paths of the crash dumps that the last cut has found. */
-  get #crashDumps(): readonly string[] {
+  /** Returns what the last cut has found that may keep its writes from being acknowledged. */
+  get findings(): CutFindings {
+    return { absent: this.absent, unprotectedFiles: this.unprotected };
+  }
+
+  /** Returns the crash dumps that the last cut has found. */
+  get #crashDumps(): ExtraFileListing {
     return this.#listing?.crashDumps ?? [];
   }
 
@@ -260,44 +270,15 @@ export class MasterFiles {
   }
 
   /**
-   * Returns true if the disk holds exactly what this cut has measured. It compares only file
-   * metadata, which takes microseconds, and returns false if it can't be certain or if there are
-   * too many files. Databases only grow, but extra files may have changed and changed back. If it
-   * lists the data directory, it passes any new database to `InheritedDatabases.admit`.
+   * Returns all directories of the last cut, and its files outside of the databases, if any later
+   * change of them is sure to show in a modification time. Otherwise returns undefined, and also if
+   * the log lacks one of their changes. Call it once the cut is shipped.
    */
-  async isUnchanged(cut: Cut): Promise<boolean> {
-    // Besides its WALs, each database has three things to check: directory, CURRENT and MANIFEST.
-    const own = [...cut.databases.values()].reduce((sum, { wals }) => sum + wals.length + 3, 0);
-    if (own + cut.extraFiles.length > COMPARED_MAX) return false;
-
-    for (const database of this.databases) {
-      const part = cut.databases.get(database.name);
-      if (part === undefined || !(await database.isUnchanged(part))) return false;
-    }
-
-    const { extraFiles, crashDumps, found, problem } = await this.#list();
-    if (found.length > 0 || problem !== undefined) return false;
-    if (this.inherited.violation !== undefined) return false;
-    if (!isDeepStrictEqual(crashDumps, this.#crashDumps)) return false;
-    return sameListing(cut.extraFiles, extraFiles) && this.extraFiles.isCurrent(extraFiles);
-  }
-
-  /**
-   * Returns the files and directories to watch for writes after this cut. Every write of the master
-   * changes at least one of them. Returns an empty list if that can't be guaranteed.
-   */
-  changingFiles(cut: Cut | undefined): readonly ChangingFile[] {
-    if (cut === undefined || !this.extraFiles.isCurrent(cut.extraFiles)) return [];
-    if (this.#hasStaged) return [];
-    const files = this.databases.map((each) => each.changingFiles(cut.databases.get(each.name)));
-    if (files.length === 0 || files.some(({ length }) => length === 0)) return [];
-
-    const extraFiles = cut.extraFiles.map(({ local }) => ({ path: local, onlyGrows: false }));
+  restingFiles({ extraFiles }: Cut): ExtraFileListing | undefined {
+    const isShipped = !this.#hasStaged && this.extraFiles.has(extraFiles);
+    if (!isShipped || !this.#cuts.wasAtRest || this.inherited.violation) return undefined;
     // The master may write data into a file that has looked like a dump so far.
-    for (const path of this.#crashDumps) {
-      extraFiles.push({ path: below(this.#layout.dataDirectory, path), onlyGrows: false });
-    }
-    return [...new Map([...files.flat(), ...extraFiles].map((each) => [each.path, each])).values()];
+    return [...extraFiles, ...this.#crashDumps];
   }
 
   /**
@@ -306,7 +287,7 @@ export class MasterFiles {
    * a group of entries begins, because a group can't be abandoned.
    */
   async readAhead(cut: Cut, signal: AbortSignal): Promise<void> {
-    for (const [database, part] of this.#partsOf(cut)) await database.readAhead(part, signal);
+    for (const [database, part] of this.partsOf(cut)) await database.readAhead(part, signal);
   }
 
   /**
@@ -317,7 +298,7 @@ export class MasterFiles {
   dependentChanges(cut: Cut): DependentChanges | undefined {
     const databases = this.databases.filter(({ hasDependentEdits }) => hasDependentEdits);
     const extraFiles = !this.extraFiles.has(cut.extraFiles);
-    const written = this.#partsOf(cut).filter(([database, part]) => database.hasNewWal(part));
+    const written = this.partsOf(cut).filter(([database, part]) => database.hasNewWal(part));
     return databases.length > 0 || extraFiles || written.length > 1
       ? { databases, extraFiles }
       : undefined;
@@ -384,11 +365,13 @@ export class MasterFiles {
   }
 
   /** Records that the bucket or both tails have this draft: advances the durable size of its WALs. */
-  recordAcknowledged(draft: Draft): void {
-    for (const { file, number, offset, size } of walAppendsOf(draft)) {
-      const wal = this.#databases.get(databaseOf(file))?.wals.get(number);
+  recordAcknowledged({ operations }: Draft): void {
+    for (const operation of operations) {
+      if (operation.type !== "append") continue;
+      const { file, offset, bytes } = operation;
+      const wal = this.#databases.get(databaseOf(file))?.wals.withPath(file);
       // A file that was replaced begins again; entries of the old one may still be on their way.
-      if (wal?.durable === offset) wal.durable = offset + size;
+      if (wal?.durable === offset) wal.durable = offset + bytes.length;
     }
   }
 
@@ -408,7 +391,7 @@ export class MasterFiles {
   }
 
   /** Pairs each database that exists in the cut with its part of the cut. */
-  #partsOf(cut: Cut): (readonly [ShippedDatabase, DatabaseCut])[] {
+  partsOf(cut: Cut): (readonly [ShippedDatabase, DatabaseCut])[] {
     return this.databases.flatMap((database) => {
       const part = cut.databases.get(database.name);
       return part?.manifest === undefined ? [] : [[database, part] as const];
@@ -435,24 +418,6 @@ export class MasterFiles {
     this.#listing = listing;
     return listing.extraFiles;
   }
-}
-
-/** The bytes that one operation appends to the WAL with this number. */
-interface WalAppend {
-  readonly file: ReplicatedPath;
-  readonly number: number;
-  readonly offset: number;
-  readonly size: number;
-}
-
-/** Returns what the draft appends to WALs. */
-export function walAppendsOf({ operations }: Draft): WalAppend[] {
-  return operations.flatMap((operation) => {
-    if (operation.type !== "append") return [];
-    const { file, offset, bytes } = operation;
-    const number = walNumberOf(file);
-    return number === undefined ? [] : [{ file, number, offset, size: bytes.length }];
-  });
 }
 
 /**

@@ -12,13 +12,7 @@ import { newestOptions, parseFileName, tableFileName } from "../../../rocksdb/fi
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import type { ManifestPosition } from "../../disk/database/covered-manifests.ts";
 import { CurrentFile } from "./current-file.ts";
-import {
-  sameManifest,
-  type DatabaseCut,
-  type ManifestStat,
-  type WalSizes,
-  type ChangingFile,
-} from "./cut.ts";
+import type { DatabaseCut, ManifestStat, WalSizes } from "./cut.ts";
 import { ManifestTracker, type CutWal } from "./manifest-tracker.ts";
 import { loadOpenTransactions } from "../../disk/database/open-transactions.ts";
 import type { WalChunk } from "./wal-file.ts";
@@ -201,28 +195,6 @@ export class ShippedDatabase implements CutDatabase {
     return sizes;
   }
 
-  /** Returns true if the WALs and the MANIFEST are certain to be as the cut has measured them. */
-  async isUnchanged({ wals, manifest }: DatabaseCut): Promise<boolean> {
-    if (this.isKeptInLog) return false;
-    return (
-      (await this.wals.areUnchanged(wals)) && sameManifest(manifest, await this.manifestStat())
-    );
-  }
-
-  /**
-   * Returns the paths to watch for writes after this cut: the MANIFEST, the WALs and their
-   * directories. The database's directory shows when CURRENT is replaced. Returns an empty list if
-   * the database isn't in the cut, or recycles its WALs.
-   */
-  changingFiles(cut: DatabaseCut | undefined): readonly ChangingFile[] {
-    const { path } = this.location;
-    const wals = cut && this.wals.changingFiles(cut.wals);
-    if (wals === undefined || cut?.manifest === undefined) return [];
-    const manifest = { path: `${path}/${cut.manifest.name}`, onlyGrows: true };
-    const directory = { path, onlyGrows: false };
-    return this.wals.directory === path ? [manifest, ...wals] : [directory, manifest, ...wals];
-  }
-
   /**
    * Initializes the tracking from a disk that holds exactly what the log has, and starts a
    * background search for open transactions. `last` is the last sequence number in the log's WAL.
@@ -360,7 +332,7 @@ export class ShippedDatabase implements CutDatabase {
    */
   async #updateFlushedBelow(): Promise<void> {
     if (this.replaced || this.manifest.state.minLogNumberToKeep > 0) return;
-    const shipped = this.#deps.shipped.filesOf(this.name);
+    const shipped = this.#deps.shipped.appendFilesOf(this.name);
     const flushedBelow = findFlushedBelow(this, shipped, this.#passedBelow);
     if (flushedBelow === undefined) return;
     // Prepared transactions may exist only in flushed WALs.
@@ -384,9 +356,7 @@ export class ShippedDatabase implements CutDatabase {
   /** Returns this database's highest-numbered MANIFEST or WAL in the log, or undefined. */
   #newestShipped(type: "manifest" | "wal"): { name: string; number: number } | undefined {
     let newest: { name: string; number: number } | undefined;
-    for (const file of this.#deps.shipped.filesOf(this.name)) {
-      // Skip other files before parsing their names. This runs in every round, and most are tables.
-      if (!(type === "wal" ? file.endsWith(".log") : file.includes("/MANIFEST-"))) continue;
+    for (const file of this.#deps.shipped.appendFilesOf(this.name)) {
       const name = file.slice(file.indexOf("/") + 1);
       const parsed = parseFileName(name);
       if (parsed?.type === type && parsed.number > (newest?.number ?? -1)) {

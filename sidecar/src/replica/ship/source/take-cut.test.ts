@@ -63,7 +63,7 @@ function sizesOf({ databases, extraFiles }: Cut): number[] {
 }
 
 const named = (prefix: string, count: number): string[] =>
-  Array.from({ length: count }, (_, index) => `${prefix}${index}`);
+  Array.from({ length: count }, (_, index) => `${prefix}${index}`).toSorted();
 
 describe("a cut", () => {
   const cells = [1, 2, 3, 40].flatMap((databases) =>

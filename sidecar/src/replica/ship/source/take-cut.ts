@@ -1,3 +1,4 @@
+import { assert } from "../../../base/assert.ts";
 import type { Clock } from "../../../base/clock.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
@@ -71,9 +72,18 @@ export class CutTaker {
   #sameSinceMs = 0;
   /** The files and databases that the last cut couldn't measure at one instant. Usually empty. */
   unordered: readonly string[] = [];
+  #wasAtRest = false;
 
   constructor(deps: CutDeps) {
     this.#deps = deps;
+  }
+
+  /**
+   * Returns true if no directory and no extra file has changed during the last cut, or so shortly
+   * before it that a further change could keep the modification time.
+   */
+  get wasAtRest(): boolean {
+    return this.#wasAtRest;
   }
 
   /**
@@ -95,6 +105,7 @@ export class CutTaker {
       const attempt = await this.#tryCut(tries >= EXACT_TRIES);
       if (typeof attempt !== "string" && (attempt.changed.length === 0 || tries >= exactTries)) {
         this.unordered = attempt.changed;
+        assertWellFormed(attempt.cut);
         return attempt.cut;
       }
       if (typeof attempt === "string" && tries >= TRIES_MAX) throw unsettled(attempt);
@@ -136,17 +147,19 @@ export class CutTaker {
     const wals = new Map<string, WalSizes>();
     const stats = new Map<string, FileStat>();
     const changed = await this.#measure(databases, listed, { wals, stats });
+    assert(wals.size === databases.length, "a cut has not measured the WALs of every database");
     const later = await manifestsOf(databases);
     const edited = databases.find((_, index) => !sameManifest(manifests[index], later[index]));
     if (edited !== undefined) return `the MANIFEST of ${edited.name}`;
 
     const sameForMs = this.#deps.clock.monotonicMs() - this.#sameSinceMs;
     const listedAgain = await this.#deps.list();
-    const isSame = last !== undefined && isUntouched(last.listing, listedAgain);
+    const isSame = last !== undefined && isSameListing(last.listing, listedAgain);
     if (!isSame) this.#sameSinceMs = this.#deps.clock.monotonicMs();
     const isResting = isSame && listedAgain.every(({ stat }) => showsNewFiles(stat, sameForMs));
     this.#last = { listing: listedAgain, isResting };
     if (last?.isResting === true && !isResting) return await this.#tryCut(givesUp);
+    this.#wasAtRest = last?.isResting === true;
 
     if (this.#deps.databases() !== databases) return "the set of databases";
     const aligned = this.restless.align(listed, listedAgain, givesUp);
@@ -225,7 +238,9 @@ export class CutTaker {
     stats: ReadonlyMap<string, FileStat>,
     changed: string[],
   ): ExtraFileListing {
+    assert(before.length === after.length, "the two listings of a cut have different lengths");
     return before.map((file, index) => {
+      assert(after[index]?.path === file.path, "the two listings of a cut have different files");
       const later = after[index]?.stat ?? file.stat;
       if (sameFile(file.stat, later)) return file;
       const measured = stats.get(file.path);
@@ -235,6 +250,19 @@ export class CutTaker {
       return { ...file, stat: isMeasured ? measured : later };
     });
   }
+}
+
+/**
+ * Asserts the order on which the users of a cut rely. WALs are shipped in the order of the cut, and
+ * listings are compared by position.
+ */
+function assertWellFormed({ databases, extraFiles }: Cut): void {
+  for (const [name, { wals }] of databases) {
+    const isSorted = wals.every(({ number }, at) => number > (wals[at - 1]?.number ?? -1));
+    assert(isSorted, `a cut has the WALs of ${name} out of order`);
+  }
+  const isSorted = extraFiles.every(({ path }, at) => at === 0 || extraFiles[at - 1]!.path < path);
+  assert(isSorted, "a cut has its extra files out of order");
 }
 
 /** Measures the current MANIFEST of each database, in order. A missing database gives undefined. */
@@ -250,7 +278,7 @@ async function manifestsOf(
  * Returns true if two listings are equal, including the modification times of directories. Those
  * reveal a file that came and went in between.
  */
-function isUntouched(before: ExtraFileListing, after: ExtraFileListing): boolean {
+function isSameListing(before: ExtraFileListing, after: ExtraFileListing): boolean {
   if (!sameListing(before, after)) return false;
   return before.every(({ stat }, at) => stat.modifiedNs === after[at]?.stat.modifiedNs);
 }

@@ -5,7 +5,7 @@
  * idle, and then starts rounds that no barrier has asked for. If such a round takes its cut just
  * before the test writes, the shipper rightly plans again, and the test counts too many reads.
  */
-import { Pacer } from "../pacer.ts";
+import { Pacer } from "../rounds/pacer.ts";
 import { shipDefaults } from "../ship-config.ts";
 
 /** A bench with these settings ships only for barriers, so all between two of them is in one cut. */

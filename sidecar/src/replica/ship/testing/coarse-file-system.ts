@@ -1,4 +1,4 @@
-import type { FileHandle, FileStat } from "../../../base/file-system.ts";
+import type { FileHandle, FileMark, FileStat } from "../../../base/file-system.ts";
 import { HookedFileSystem } from "./hooked-file-system.ts";
 
 const SECOND_NS = 1_000_000_000n;
@@ -10,10 +10,18 @@ export class CoarseFileSystem extends HookedFileSystem {
     return stat === undefined ? undefined : coarse(stat);
   }
 
+  override markNow(path: string): FileMark | undefined {
+    const mark = super.markNow(path);
+    if (mark === undefined) return undefined;
+    const { size, ino, mode, uid, gid, mtimeMs } = mark;
+    return { size, ino, mode, uid, gid, mtimeMs: 1000 * Math.floor(mtimeMs / 1000) };
+  }
+
   override async open(...call: Parameters<HookedFileSystem["open"]>): Promise<FileHandle> {
     const handle = await super.open(...call);
     return {
       read: (...read) => handle.read(...read),
+      readNow: (...read) => handle.readNow(...read),
       write: (...write) => handle.write(...write),
       truncate: (size) => handle.truncate(size),
       sync: () => handle.sync(),

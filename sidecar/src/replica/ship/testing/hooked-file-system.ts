@@ -2,8 +2,10 @@ import type {
   DirectoryEntry,
   DiskSpace,
   FileHandle,
+  FileMark,
   FileStat,
   FileSystem,
+  OpenMode,
   Owner,
   Watch,
 } from "../../../base/file-system.ts";
@@ -14,6 +16,8 @@ export type FileCall = "stat" | "list" | "open" | "readFile" | "link" | "unlink"
 export class HookedFileSystem implements FileSystem {
   readonly #fs: FileSystem;
   before: (call: FileCall, path: string) => Promise<void> | void = () => undefined;
+  /** Runs before each `markNow`. */
+  beforeNow: (path: string) => void = () => undefined;
   /** Links and watches made so far. */
   links = 0;
 
@@ -26,16 +30,17 @@ export class HookedFileSystem implements FileSystem {
     return await this.#fs.stat(path);
   }
 
+  markNow(path: string): FileMark | undefined {
+    this.beforeNow(path);
+    return this.#fs.markNow(path);
+  }
+
   async list(path: string): Promise<DirectoryEntry[]> {
     await this.before("list", path);
     return await this.#fs.list(path);
   }
 
-  async open(
-    path: string,
-    mode: "read" | "readWrite" | "createExclusive",
-    permissions?: number,
-  ): Promise<FileHandle> {
+  async open(path: string, mode: OpenMode, permissions?: number): Promise<FileHandle> {
     await this.before("open", path);
     return await this.#fs.open(path, mode, permissions);
   }

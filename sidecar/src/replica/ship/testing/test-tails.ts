@@ -1,3 +1,4 @@
+import type { Resolvers } from "../../../base/concurrency/resolvers.ts";
 import { patchBytes } from "../../../log/format/chunks.ts";
 import { MIB, type Operation } from "../../../log/format/entry.ts";
 import type { Appended, Draft, PieceWriter } from "../../../log/log-types.ts";
@@ -34,7 +35,7 @@ export class TestTails implements PieceWriter {
     // There is always room.
   }
 
-  offer({ release, ...draft }: Draft): Promise<number> {
+  offer({ release, ...draft }: Draft, _dueMs: number, durable: Resolvers<number>): boolean {
     const operations = draft.operations.map((each) =>
       "bytes" in each ? { ...each, bytes: new Uint8Array(each.bytes) } : each,
     );
@@ -43,7 +44,8 @@ export class TestTails implements PieceWriter {
     this.backlog.push(piece);
     this.#logged = this.#upload(piece);
     this.#logged.catch(() => undefined);
-    return Promise.resolve(1);
+    queueMicrotask(() => durable.resolve(1));
+    return true;
   }
 
   flush(): void {

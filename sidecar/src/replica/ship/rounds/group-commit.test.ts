@@ -1,7 +1,7 @@
 import { describe, expect, test } from "@jest/globals";
-import { ManualClock } from "../../base/testing/test-clock.ts";
+import { ManualClock } from "../../../base/testing/test-clock.ts";
 import { GroupCommit } from "./group-commit.ts";
-import { resolveAll, SharedFlush } from "../../base/concurrency/shared-flush.ts";
+import { resolveAll, SharedFlush } from "../../../base/concurrency/shared-flush.ts";
 
 const never = new AbortController().signal;
 const PUT_MS = 100;
@@ -17,7 +17,7 @@ interface Setup {
 
 function setup(putMs = PUT_MS): Setup {
   const clock = new ManualClock();
-  const waiters = new SharedFlush<number>(clock);
+  const waiters = new SharedFlush<number>();
   const commit = new GroupCommit(clock, waiters);
   for (let i = 0; i < 100; i++) commit.recordPutLatency(putMs);
   return {

@@ -1,6 +1,6 @@
-import type { Clock } from "../../base/clock.ts";
-import type { SharedFlush } from "../../base/concurrency/shared-flush.ts";
-import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
+import type { Clock } from "../../../base/clock.ts";
+import type { SharedFlush } from "../../../base/concurrency/shared-flush.ts";
+import { Notify, sleepOrNotified } from "../../../base/concurrency/notify.ts";
 
 /** The first caller waits for the others for this share of the PUT latency. */
 const WAIT_SHARE = 0.75;

@@ -1,12 +1,12 @@
-import type { Clock } from "../../base/clock.ts";
-import { DamageFound } from "./source/damage-found.ts";
-import { checkpointUnsettled } from "./ship-errors.ts";
-import { type Cut, CutOutdated } from "./source/cut.ts";
-import { RequiredCheckpoint } from "./checkpoint/required-checkpoint.ts";
-import { Checkpoints, type FollowedCut } from "./checkpoint/checkpoints.ts";
+import type { Clock } from "../../../base/clock.ts";
+import { DamageFound } from "../source/damage-found.ts";
+import { checkpointUnsettled } from "../ship-errors.ts";
+import { type Cut, CutOutdated } from "../source/cut.ts";
+import { RequiredCheckpoint } from "../checkpoint/required-checkpoint.ts";
+import { Checkpoints, type FollowedCut } from "../checkpoint/checkpoints.ts";
 import type { FilterWaits } from "./filter-waits.ts";
-import { MasterFiles } from "./source/master-files.ts";
-import { type ShipWalDeps, shipWal } from "./append/ship-wal.ts";
+import { MasterFiles } from "../source/master-files.ts";
+import type { ShortRounds } from "./short-rounds.ts";
 
 /** How many cuts in a row the master may outdate by changing its files, before the round fails. */
 const CUTS_MAX = 20;
@@ -16,7 +16,8 @@ const CUTS_MAX = 20;
  */
 const REMOVAL_PAUSE_MS = 10;
 
-export interface CutShipperDeps extends ShipWalDeps {
+export interface SurveysDeps {
+  readonly shortRounds: ShortRounds;
   readonly clock: Clock;
   readonly files: MasterFiles;
   readonly checkpoints: Checkpoints;
@@ -29,13 +30,13 @@ export interface CutShipperDeps extends ShipWalDeps {
 }
 
 /**
- * Does the work of one round of shipping. It takes a cut (the sizes of all files at one instant),
- * and hands everything up to those sizes to the log writer.
+ * Does the work of a survey, the round that measures all files. It takes a cut (their sizes at one
+ * instant), and ships the groups and checkpoints that the cut needs.
  */
-export class CutShipper {
-  readonly #deps: CutShipperDeps;
+export class Surveys {
+  readonly #deps: SurveysDeps;
 
-  constructor(deps: CutShipperDeps) {
+  constructor(deps: SurveysDeps) {
     this.#deps = deps;
   }
 
@@ -72,9 +73,9 @@ export class CutShipper {
 
   /**
    * Hands the cut to the log writer in one of three ways: as a required checkpoint, as one group
-   * with dependent changes, or as plain WAL. In the last two cases it also advances the background
-   * checkpoint, unless the shipper is finishing. Returns false if a checkpoint became required in
-   * the meantime. Throws if something could not be shipped, such as a damaged WAL.
+   * with dependent changes, or through the short rounds. In the last two cases it also advances the
+   * background checkpoint, unless the shipper is finishing. Returns false if a checkpoint became
+   * required in the meantime. Throws if something could not be shipped, such as a damaged WAL.
    */
   async #shipCut(followed: FollowedCut): Promise<boolean> {
     const { files, checkpoints, filterWaits, required, signal } = this.#deps;
@@ -88,7 +89,6 @@ export class CutShipper {
     }
 
     const dependent = files.dependentChanges(cut);
-    const isPaused = (): boolean => required.version !== requirement;
     if (dependent !== undefined) {
       // Nothing may be shipped after a damaged WAL of any database, unless this group has a
       // MANIFEST of that database, which may be past the damage.
@@ -104,12 +104,12 @@ export class CutShipper {
       );
       files.extraFiles.recordShipped(cut.extraFiles);
     } else {
-      await shipWal(files.databases, cut, this.#deps, isPaused);
+      await this.#deps.shortRounds.catchUp(cut, requirement);
     }
 
     // A newly required checkpoint means that the log lacks something, for example WAL that was
     // given up in the meantime.
-    if (isPaused()) return false;
+    if (required.version !== requirement) return false;
     this.#throwIfProblem();
 
     if (files.haveManifestsGrown) checkpoints.recordManifestGrowth();

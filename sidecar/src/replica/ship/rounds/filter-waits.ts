@@ -1,7 +1,7 @@
-import type { Clock } from "../../base/clock.ts";
-import { messageWithHint, MetaMasterError } from "../../base/errors.ts";
-import type { Logger } from "../../base/logger.ts";
-import { WAIT_SECONDS_MAX } from "./checkpoint/awaited-files.ts";
+import type { Clock } from "../../../base/clock.ts";
+import { messageWithHint, MetaMasterError } from "../../../base/errors.ts";
+import type { Logger } from "../../../base/logger.ts";
+import { WAIT_SECONDS_MAX } from "../checkpoint/awaited-files.ts";
 
 /**
  * Tells the user when writes wait for the tables of a compaction because of its filter, and how to

@@ -1,10 +1,10 @@
 import { appendFileSync, readdirSync } from "node:fs";
 import { afterEach, expect, test } from "@jest/globals";
-import { silent } from "../../base/testing/silent-logger.ts";
-import { ManualClock } from "../../base/testing/test-clock.ts";
+import { silent } from "../../../base/testing/silent-logger.ts";
+import { ManualClock } from "../../../base/testing/test-clock.ts";
 import { FilterWaits } from "./filter-waits.ts";
-import { barriersOnly } from "./testing/barriers-only.ts";
-import { bench, openDatabase } from "./testing/bench-fixture.ts";
+import { barriersOnly } from "../testing/barriers-only.ts";
+import { bench, openDatabase } from "../testing/bench-fixture.ts";
 
 const DECLARATION = 'harmlessFilters: ["Other","Expiry"]';
 

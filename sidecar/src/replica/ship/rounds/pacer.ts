@@ -1,8 +1,8 @@
-import type { Clock } from "../../base/clock.ts";
-import type { FileSystem } from "../../base/file-system.ts";
-import { Backoff } from "../../base/concurrency/backoff.ts";
-import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
-import type { AppendedWrites } from "./append/append-queue.ts";
+import type { Clock } from "../../../base/clock.ts";
+import type { FileSystem } from "../../../base/file-system.ts";
+import { Backoff } from "../../../base/concurrency/backoff.ts";
+import { Notify, sleepOrNotified } from "../../../base/concurrency/notify.ts";
+import type { AppendedWrites } from "../append/append-queue.ts";
 import { Streaming } from "./streaming.ts";
 
 /** This much unread WAL starts a round before `wal.maxDelay` is over. */
@@ -89,6 +89,11 @@ export class Pacer {
     return this.#watch !== undefined && this.#quietRounds >= QUIET_ROUNDS;
   }
 
+  /** Records that a round has seen all that the master wrote before the monotonic time `atMs`. */
+  recordSeen(atMs: number): void {
+    this.#unseenSinceMs = Math.max(this.#unseenSinceMs, atMs);
+  }
+
   /** Interrupts the current or next sleep of `pause`, so that an urgent round can begin at once. */
   wake(): void {
     this.#wakes.notify();
@@ -106,7 +111,7 @@ export class Pacer {
 
     const nowMs = this.#clock.monotonicMs();
     this.#backoff.reset();
-    if (last.outcome === "completed") this.#unseenSinceMs = last.startedMs;
+    if (last.outcome === "completed") this.recordSeen(last.startedMs);
     this.#streaming.recordRound({ ...last, endedMs: nowMs, hasTails: this.#deps.hasTails() });
     const isActive = last.hasWrites || last.outcome === "interrupted" || this.#hasChanged;
     if (isActive) this.#recordActivity();
@@ -118,7 +123,7 @@ export class Pacer {
       return;
     }
 
-    await this.#waitForDelay(last.startedMs + this.#streaming.roundIntervalMs, signal);
+    await this.#waitForDelay(last.startedMs, signal);
     // The watcher starts before the last quiet round, so that no write falls between the two.
     if (this.#quietRounds >= QUIET_ROUNDS - 1) this.#startWatching();
   }
@@ -143,18 +148,21 @@ export class Pacer {
   }
 
   /**
-   * Waits until the monotonic time `untilMs`. Returns earlier if a round becomes urgent, or if
-   * `EARLY_BYTES` of WAL are unread.
+   * Waits until a round is due after the one that began at `startedMs`, or after any later round of
+   * a barrier. Returns earlier if a round becomes urgent, or if `EARLY_BYTES` of WAL are unread.
    */
-  async #waitForDelay(untilMs: number, signal: AbortSignal): Promise<void> {
+  async #waitForDelay(startedMs: number, signal: AbortSignal): Promise<void> {
     const tickMs = Math.max(TICK_MS_MIN, this.#deps.wal.maxDelayMs / TICKS_PER_DELAY);
-    for (;;) {
-      const leftMs = untilMs - this.#clock.monotonicMs();
-      if (leftMs <= 0) return;
-      await this.#sleep(Math.min(tickMs, leftMs), signal);
+    const intervalMs = this.#streaming.roundIntervalMs;
+    const leftMs = (): number =>
+      Math.max(startedMs, this.#unseenSinceMs) + intervalMs - this.#clock.monotonicMs();
+
+    while (leftMs() > 0) {
+      const seenMs = this.#unseenSinceMs;
+      await this.#sleep(Math.min(tickMs, leftMs()), signal);
       // The caller that woke us may have been served by the round before.
-      if (this.#deps.isUrgent() || this.#clock.monotonicMs() >= untilMs) return;
-      if ((await this.#deps.peek()) >= EARLY_BYTES) return;
+      if (this.#deps.isUrgent() || leftMs() <= 0) return;
+      if (seenMs === this.#unseenSinceMs && (await this.#deps.peek()) >= EARLY_BYTES) return;
     }
   }
 

@@ -4,7 +4,7 @@
  * as a round's data goes to the tails, which collect it for one PUT request. This file decides when
  * it is not cheap.
  */
-import type { AppendedWrites } from "./append/append-queue.ts";
+import type { AppendedWrites } from "../append/append-queue.ts";
 
 /**
  * The shortest time from the start of one round to the next, unless a caller waits. A shorter time
