@@ -68,7 +68,7 @@ endif
 
 system-notice: needs-linux+amd64+debian+root+go+micromamba
 	@echo "Suites: $(SYSTEM_SUITES)"
-	@echo "The default ones take 50 minutes on two cores. The first run installs tools for 20 more."
+	@echo "The default ones take up to an hour on two cores. The first run installs tools for 20 minutes more."
 
 test-store: build ### the contract tests and a failover in your own store (BUCKET=s3://bucket/prefix, ENDPOINT=, REGION=)
 	@node e2e/store/main.ts

@@ -1,5 +1,5 @@
 import { globSync } from "node:fs";
-import { FILES_OF_TURN, IS_ONE_TURN } from "./e2e/tools/all-tests.ts";
+import { casesOfTurn, FILES_OF_TURN, IS_ONE_TURN } from "./e2e/tools/all-tests.ts";
 
 /**
  * The name of a test file decides which project runs it, and so what the test may need:
@@ -44,7 +44,7 @@ const withoutBasicTests = globSync(
     "e2e/scenarios/adopt/adopt.cluster.test.ts",
     "e2e/kind/*.test.ts",
     "e2e/release/{npm,release.kube}.test.ts",
-    "e2e/scenarios/{third-party,outages,changes}.cluster.test.ts",
+    "e2e/scenarios/{third-party,outages,changes,quickstart,operations}.cluster.test.ts",
     "e2e/cli/{damaged-history,shared-outage,backup-store-full,upgrade}.test.ts",
     "e2e/cli/{strangers,peer-strangers,different-users,crash-dumps,silent-dns}.test.ts",
     "e2e/failover/{binlog,long-runs,second-mounts,scripted/peak-load}.test.ts",
@@ -55,8 +55,30 @@ const withoutBasicTests = globSync(
   ],
   { cwd: import.meta.dirname },
 );
+/** Every turn runs these. They look for lost writes, two primaries and data that doesn't open. */
+const safetyFiles = globSync(
+  [
+    "e2e/failover/{masters,damage,journal,reply-proxy,sync-barrier,tails/lost-machines}.test.ts",
+    "e2e/failover/scripted/{unprotected,late-evidence,listeners,changed-in-outage}.test.ts",
+    "e2e/cli/{last-writes,disk-full,bucket-outage,switchover,accept-loss,halts}.test.ts",
+    "e2e/cli/{native-replies,lease.kube}.test.ts",
+    "e2e/{bucket/crash,rocksdb/oracle,samples/*}.test.ts",
+    "sidecar/src/member/election/lease-election.kube.test.ts",
+  ],
+  { cwd: import.meta.dirname },
+);
+/** The other files of `integration` and `kube`. Each runs its basic tests in every fourth turn. */
+const otherFiles = globSync(
+  ["e2e/**/*.test.ts", "{operator,kubectl,sidecar}/**/*.{root,kube}.test.ts"],
+  { cwd: import.meta.dirname },
+)
+  .filter((file) => !/^e2e\/(docs|smoke)\/|[./](slow|cluster|kind)\.test\.ts$/.test(file))
+  .filter((file) => !safetyFiles.includes(file) && !withoutBasicTests.includes(file))
+  .toSorted();
+const isChosenByHand = process.env.FILES !== undefined;
+const included = new Set([...FILES_OF_TURN, ...casesOfTurn(otherFiles, isChosenByHand ? 1 : 4)]);
 const leftOut = IS_ONE_TURN
-  ? withoutBasicTests.filter((file) => !FILES_OF_TURN.includes(file))
+  ? [...withoutBasicTests, ...otherFiles].filter((file) => !included.has(file))
   : [];
 
 export default {

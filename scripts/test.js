@@ -29,6 +29,7 @@ import {
   ROTATING_SUITES,
   seedParts,
   seedsOfTurn,
+  shareOf,
   stepsSinceRecord,
   turnOfCommit,
   TURNS,
@@ -57,6 +58,8 @@ const SEEDS = {
   sim: seedParts("sim", 10_000, 100),
   damage: seedParts("damage", cells.length, Math.ceil(cells.length / 4)),
 };
+/** A whole part of the damage seeds would take a turn ten minutes on a slow machine. */
+const DAMAGE_SHARES = 4;
 /** `make test` always runs the same few. */
 const BASIC_SEEDS = { name: "seeds", from: 465, seeds: 16 };
 /** It has each group that a command in the documentation names. */
@@ -147,7 +150,11 @@ function prepareNode() {
 
 /** Chooses the seeds of a suite of the simulator. @param {keyof typeof SEEDS} name */
 function seedsOf(name) {
-  return ALL_TESTS ? SEEDS[name] : seedsOfTurn(fullRun, SEEDS[name], steps);
+  if (ALL_TESTS) return SEEDS[name];
+  const parts = seedsOfTurn(fullRun, SEEDS[name], steps);
+  // Each time that a part comes up, the turn runs its next share.
+  const visits = Math.floor(steps / SEEDS[name].length);
+  return name === "damage" ? parts.map((part) => shareOf(part, visits, DAMAGE_SHARES)) : parts;
 }
 
 /** Says what this turn adds to the basic tests, and how to repeat it. @param {string[]} names */

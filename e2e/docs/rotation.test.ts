@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { readFullRun } from "../tools/full-run.ts";
-import { filesOfTurn, seedParts, seedsOfTurn, TURNS } from "../tools/rotation.ts";
+import { filesOfTurn, seedParts, seedsOfTurn, shareOf, TURNS } from "../tools/rotation.ts";
 import { filesOf } from "./documents.ts";
 
 const turns = Array.from({ length: TURNS }, (_, turn) => turn);
@@ -40,6 +40,15 @@ test.each([
     Array.from({ length: seeds }, (_, index) => from + index),
   );
   expect(all).toEqual(Array.from({ length: total }, (_, index) => index + 1));
+});
+
+test("the shares of a part have each of its seeds once", () => {
+  const part = { name: "damage 649-862", from: 649, seeds: 214 };
+  const all = [4, 5, 6, 7].flatMap((index) => {
+    const { from, seeds } = shareOf(part, index, 4);
+    return Array.from({ length: seeds }, (_, at) => from + at);
+  });
+  expect(all).toEqual(Array.from({ length: 214 }, (_, at) => 649 + at));
 });
 
 test("CI takes the seeds that have passed before, the oldest first", () => {

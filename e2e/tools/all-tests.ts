@@ -21,7 +21,7 @@ export function variants<T>(always: readonly T[], others: readonly T[]): T[] {
 
 /**
  * Selects every `step`-th case, beginning with another one in each turn, or all in `make
- * all-tests`. It is for unit tests and slow tests, whose files don't take turns.
+ * all-tests`. It is for cases in unit tests and slow tests, and for whole files.
  */
 export function casesOfTurn<T>(cases: readonly T[], step: number, offset = 0): T[] {
   const first = (Number(process.env["TURN"] ?? 0) + offset) % step;

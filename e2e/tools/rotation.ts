@@ -72,6 +72,14 @@ export function seedsOfTurn(
   return [part];
 }
 
+/** Divides a part into `count` shares, and returns the one with this index, modulo `count`. */
+export function shareOf({ name, from, seeds }: SeedPart, index: number, count: number): SeedPart {
+  const share = index % count;
+  const first = from + Math.floor((share * seeds) / count);
+  const last = from + Math.floor(((share + 1) * seeds) / count) - 1;
+  return { name: `${first}-${last} of ${name}`, from: first, seeds: last - first + 1 };
+}
+
 /** Returns the names of all parts, beginning with those that have no time. */
 function oldestFirst(fullRun: FullRun): string[] {
   return Object.entries(fullRun)

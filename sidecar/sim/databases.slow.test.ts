@@ -5,11 +5,10 @@ import { simulate } from "./simulation.ts";
 
 const seeds = databasesCells.map((_, index) => index + 1);
 
-test.each(casesOfTurn(seeds, 6))(
+test.each(casesOfTurn(seeds, 15))(
   "only declared databases come and go while one is unopened (seed %i)",
   async (seed) => {
     const { violation, recent } = await simulate({ seed, scenario: "Databases" });
     if (violation !== undefined) throw new Error(recent.join("\n"), { cause: violation });
   },
-  60_000,
 );

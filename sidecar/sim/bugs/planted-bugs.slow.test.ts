@@ -102,8 +102,8 @@ async function firstFailure(name: string): Promise<Outcome | undefined> {
   return undefined;
 }
 
-/** All of them take minutes, so each run of CI searches another quarter. */
-const searched = casesOfTurn(Object.keys(plantedBugs), 4);
+/** All of them take minutes, so each run of CI searches another sixth. */
+const searched = casesOfTurn(Object.keys(plantedBugs), 6);
 
 describe("the simulator finds the planted bug, and the same seed passes without it", () => {
   test.each(searched)(

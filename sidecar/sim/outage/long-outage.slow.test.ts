@@ -8,7 +8,7 @@ const cells = longOutageCells
   .map((cell, seed) => ({ ...cell, seed }));
 
 // Each run of CI takes other cells. Ordinary seeds draw them, too.
-test.each(casesOfTurn(cells, 13))(
+test.each(casesOfTurn(cells, 23))(
   "any two of three serve, and a further fault loses no row ($fault, $outage, $election)",
   async ({ seed, ...values }) => {
     const cell = Object.values(values);

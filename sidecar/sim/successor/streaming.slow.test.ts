@@ -5,7 +5,7 @@ import { inStreamingCell, streamingCells } from "./streaming-table.ts";
 
 const cells = streamingCells.map((cell, index) => ({ ...cell, seed: index + 1 }));
 
-test.each(casesOfTurn(cells, 5))(
+test.each(casesOfTurn(cells, 10))(
   "writes without a barrier are shipped in time, with few PUTs ($files, tails: $tails, a write every $writeEveryMs ms)",
   async ({ seed, ...cell }) => {
     const bug = inStreamingCell(cell);
