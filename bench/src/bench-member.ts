@@ -153,13 +153,9 @@ export class BenchMember {
 
   /** Of the sidecar since its start. */
   usage(): { readonly cpuSeconds: number; readonly peakBytes: number } {
-    const read = (name: string): string =>
-      readFileSync(`/proc/${this.#child?.pid}/${name}`, "utf8");
-    const [user, system] = read("stat").split(") ").at(-1)?.split(" ").slice(11, 13) ?? [];
-    return {
-      cpuSeconds: (Number(user) + Number(system)) / 100,
-      peakBytes: Number(/VmHWM:\s+(\d+) kB/.exec(read("status"))?.[1]) * 1024,
-    };
+    const { pid } = this;
+    if (pid === undefined) throw new Error(`The sidecar of ${this.name} doesn't run.`);
+    return { cpuSeconds: cpuSecondsOf(pid), peakBytes: residentBytes(pid, "VmHWM") };
   }
 
   /** Stops the sidecar, but not its master, while `work` runs. */
@@ -211,6 +207,17 @@ export class BenchMember {
     const timer = setTimeout(() => void this.kill(), 60_000);
     await this.#ended;
     clearTimeout(timer);
+  }
+}
+
+/** Returns the processor time of a process since its start, or 0 if it has ended. */
+export function cpuSecondsOf(pid: number): number {
+  try {
+    const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ").at(-1)?.split(" ");
+    const [user, system] = fields?.slice(11, 13) ?? [];
+    return (Number(user) + Number(system)) / 100;
+  } catch {
+    return 0;
   }
 }
 

@@ -1,8 +1,6 @@
-import { execFile } from "node:child_process";
-import { appendFileSync, mkdirSync, readdirSync, readFileSync, statSync } from "node:fs";
+import { appendFileSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { promisify } from "node:util";
 import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { encodeEdit } from "../../sidecar/src/rocksdb/testing/manifest-writer.ts";
 import { RecordWriter } from "../../sidecar/src/rocksdb/testing/record-writer.ts";
@@ -12,6 +10,7 @@ import { BenchMember } from "./bench-member.ts";
 import { LoadGenerator } from "./load-generator.ts";
 import { firstRowAlone } from "./promotion.ts";
 import type { Row } from "./rows.ts";
+import { makeTables } from "./small-tables.ts";
 import { StoreLink } from "./store-link.ts";
 
 const OURS_TO_OPENING_MAX = 0.5;
@@ -106,22 +105,6 @@ export async function largeManifest(
   } finally {
     await link.stop();
   }
-}
-
-/** A compaction that ends a table after two rows. */
-async function makeTables(database: string, count: number): Promise<void> {
-  mkdirSync(database, { recursive: true });
-  await promisify(execFile)("db_bench", [
-    `--db=${database}`,
-    "--benchmarks=fillseq,compact",
-    `--num=${2 * count}`,
-    "--value_size=1000",
-    "--compression_type=none",
-    "--block_size=1",
-    "--target_file_size_base=1",
-    // Many machines let a process open fewer files.
-    "--open_files=1000",
-  ]);
 }
 
 /** An adoption, a new member and a takeover with many small tables. */

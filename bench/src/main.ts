@@ -38,6 +38,7 @@ import { rejoin } from "./rejoin.ts";
 import { requests } from "./requests.ts";
 import { restore } from "./restore.ts";
 import { table, type Row, timed } from "./rows.ts";
+import { shapes } from "./shapes.ts";
 import { slowStore } from "./slow-store.ts";
 import { smallFiles } from "./small-files.ts";
 import { stalledFailover } from "./stalled-failover.ts";
@@ -59,6 +60,7 @@ const { values } = parseArgs({
 });
 const root = mkdtempSync(join(tmpdir(), "metamaster-bench-"));
 const rounds = values.quick ? 1 : 3;
+const turns = values.quick ? { turns: 1, turnMs: 100 } : { turns: 11, turnMs: 1000 };
 const samples = values.quick ? 30 : 1000;
 
 /** Runs `work` with buckets of a local MinIO. */
@@ -214,12 +216,16 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
     withMinio(async (createBucket) =>
       slowStore(root, await createBucket(), values.quick ? 1000 : 30_000),
     ),
-  floor: () =>
-    withMinio(async (createBucket) =>
-      floor(
+  floor: () => withMinio(async (createBucket) => floor(root, await createBucket(), turns)),
+  shapes: () =>
+    withMinio((createBucket) =>
+      shapes(
         root,
-        await createBucket(),
-        values.quick ? { rounds: 1, roundMs: 100 } : { rounds: 5, roundMs: 1500 },
+        createBucket,
+        values.quick
+          ? { tables: 200, databases: 3, files: 5 }
+          : { tables: 20_000, databases: 50, files: 200 },
+        turns,
       ),
     ),
   stalledFailover: () =>
