@@ -36,8 +36,8 @@ const kube = "[./]kube\\.test\\.ts$";
 const cluster = "[./]cluster\\.test\\.ts$";
 const kind = "\\.kind\\.test\\.ts$";
 const timing = "/timing\\.cluster\\.test\\.ts$";
-/** These files have no basic tests, so `make test-system` runs them only in their turn. */
-const withoutBasicTests = globSync(
+/** `make test-system` runs these files only in their own turn, because they take too long. */
+const onlyInTheirTurn = globSync(
   [
     "e2e/cluster/node-faults.cluster.test.ts",
     "e2e/scenarios/full/*.test.ts",
@@ -73,12 +73,12 @@ const otherFiles = globSync(
   { cwd: import.meta.dirname },
 )
   .filter((file) => !/^e2e\/(docs|smoke)\/|[./](slow|cluster|kind)\.test\.ts$/.test(file))
-  .filter((file) => !safetyFiles.includes(file) && !withoutBasicTests.includes(file))
+  .filter((file) => !safetyFiles.includes(file) && !onlyInTheirTurn.includes(file))
   .toSorted();
 const isChosenByHand = process.env.FILES !== undefined;
 const included = new Set([...FILES_OF_TURN, ...casesOfTurn(otherFiles, isChosenByHand ? 1 : 4)]);
 const leftOut = IS_ONE_TURN
-  ? [...withoutBasicTests, ...otherFiles].filter((file) => !included.has(file))
+  ? [...onlyInTheirTurn, ...otherFiles].filter((file) => !included.has(file))
   : [];
 
 export default {

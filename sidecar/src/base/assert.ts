@@ -6,11 +6,13 @@ import { hasCode, MetaMasterError } from "./errors.ts";
  *
  * The member's state can't be trusted afterwards. So a `catch` that retries or ignores errors must
  * pass this one on, until the member stops its master and starts again from Syncing.
+ *
+ * On the path of each write, pass a function as `invariant` if its text has to be built.
  */
-export function assert(holds: boolean, invariant: string): asserts holds {
-  if (!holds) {
-    throw new MetaMasterError("AssertionFailed", `An assertion has failed: ${invariant}.`);
-  }
+export function assert(holds: boolean, invariant: string | (() => string)): asserts holds {
+  if (holds) return;
+  const text = typeof invariant === "string" ? invariant : invariant();
+  throw new MetaMasterError("AssertionFailed", `An assertion has failed: ${text}.`);
 }
 
 /** Returns the failed assertion that `error` is or wraps as its cause, or else undefined. */

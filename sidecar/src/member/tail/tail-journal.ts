@@ -56,11 +56,20 @@ export const EMPTY_HEAD: Head = {
   nextDistance: 0,
 };
 
-/** How many numbers of 6 bytes a head has. */
-const NUMBERS = 8;
+/** The numbers of a head, in their stored order. Each has 6 bytes. */
+const NUMBERS = [
+  "epoch",
+  "key",
+  "last",
+  "logged",
+  "firstSector",
+  "pages",
+  "nextNumber",
+  "nextDistance",
+] as const;
 /** A record begins with its length. The numbers follow, and then the connection with its length. */
 const NUMBERS_AT = 4;
-const CONNECTION_AT = NUMBERS_AT + 6 * NUMBERS + 1;
+const CONNECTION_AT = NUMBERS_AT + 6 * NUMBERS.length + 1;
 
 /** The `nextNumber` in the label of a record's first sector. Its other sectors have 0. */
 const RECORD_START = 1;
@@ -97,9 +106,10 @@ interface JournalRecord {
   readonly place: Place;
 }
 
-/** A base file that is open twice. Both are the same handle if no record has to be durable. */
+/** Two handles of one base file. */
 export interface BaseHandles {
   readonly handle: FileHandle;
+  /** Syncs each write. A caller that only reads, or that syncs by itself, passes `handle` again. */
   readonly writeThrough: FileHandle;
 }
 
@@ -271,12 +281,10 @@ function headBytes({ connection }: Head): number {
 }
 
 function encodeRecord(head: Head, bytes: Buffer): Buffer {
-  const { epoch, key, last, logged, firstSector, pages, nextNumber, nextDistance } = head;
-  const numbers = [epoch, key, last, logged, firstSector, pages, nextNumber, nextDistance];
   const bytesAt = headBytes(head);
   const record = Buffer.allocUnsafe(bytesAt + bytes.length);
   let at = record.writeUInt32LE(record.length);
-  for (const number of numbers) at = record.writeUIntLE(number, at, 6);
+  for (const name of NUMBERS) at = record.writeUIntLE(head[name], at, 6);
   record.writeUInt8(bytesAt - CONNECTION_AT, CONNECTION_AT - 1);
   record.write(head.connection, CONNECTION_AT);
   record.set(bytes, bytesAt);
@@ -285,18 +293,11 @@ function encodeRecord(head: Head, bytes: Buffer): Buffer {
 
 function decodeHead(record: Buffer): Head {
   const end = CONNECTION_AT + record.readUInt8(CONNECTION_AT - 1);
-  const numberAt = (index: number): number => record.readUIntLE(NUMBERS_AT + 6 * index, 6);
-  return {
-    connection: record.toString("utf8", CONNECTION_AT, end),
-    epoch: numberAt(0),
-    key: numberAt(1),
-    last: numberAt(2),
-    logged: numberAt(3),
-    firstSector: numberAt(4),
-    pages: numberAt(5),
-    nextNumber: numberAt(6),
-    nextDistance: numberAt(7),
-  };
+  const numbers: Record<(typeof NUMBERS)[number], number> = { ...EMPTY_HEAD };
+  for (const [index, name] of NUMBERS.entries()) {
+    numbers[name] = record.readUIntLE(NUMBERS_AT + 6 * index, 6);
+  }
+  return { ...numbers, connection: record.toString("utf8", CONNECTION_AT, end) };
 }
 
 /**

@@ -32,11 +32,12 @@ export class BarrierRetry {
    * Calls `barrier` until it succeeds, and logs the first failure and the recovery. Rejects only if
    * `signal` aborts.
    */
-  async retryUntilSuccess(barrier: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
+  async retryUntilSuccess<T>(barrier: () => Promise<T>, signal: AbortSignal): Promise<T> {
     const { clock } = this.#deps;
     const onError = (error: unknown): void => this.logFailure(error);
-    await retry({ clock, signal, pauseMs: BARRIER_RETRY, onError }, barrier);
+    const result = await retry({ clock, signal, pauseMs: BARRIER_RETRY, onError }, barrier);
     this.logRecovery();
+    return result;
   }
 
   /** Logs that a barrier has succeeded, if a failure was logged before it. */

@@ -29,7 +29,7 @@ export interface SyncServerDeps extends SyncedFilesDeps {
   /** Resolves when everything that the master wrote before the call is durable. */
   readonly barrier: (signal: AbortSignal) => Promise<unknown>;
   /** Records that the master waits for us until `wait` ends: `Member.whileMasterWaits`. */
-  readonly whileMasterWaits: (wait: Promise<void>) => Promise<void>;
+  readonly whileMasterWaits: (wait: Promise<unknown>) => Promise<unknown>;
   /** A replicated file is synced, perhaps through a mapping. Called before the barrier. */
   readonly onFileSynced: (inode: bigint | "All", isMapping: boolean) => void;
   /** The directories of the databases, absolute. */

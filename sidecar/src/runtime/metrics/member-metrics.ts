@@ -84,6 +84,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     "wal_shipped_bytes_total",
     "WAL bytes uploaded to the bucket",
     ["database"],
+    { collect: () => this.#countWrites() },
   );
   readonly #gaps = this.#addCounter(
     "wal_gaps_total",
@@ -112,6 +113,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     "Time that a barrier waited until the writes were durable",
     SECONDS,
     [],
+    { collect: () => this.#countWrites() },
   );
   readonly #failovers = this.#addCounter(
     "failovers_total",
@@ -482,7 +484,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     if (this.#uncounted.barrierMs.push(waitedMs) >= UNCOUNTED_MAX) this.#countWrites();
   }
 
-  /** Adds the writes since the last call to their metrics. Each scrape calls it first. */
+  /** Adds the writes since the last call to their two metrics, which call it when they are read. */
   #countWrites(): void {
     const { walBytes, barrierMs } = this.#uncounted;
     for (const [database, bytes] of walBytes) this.#walBytes.inc({ database }, bytes);
@@ -544,15 +546,15 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
   }
 
   /** Registers and returns the counter `metamaster_<name>`, and lists it for the reference page. */
-  #addCounter<L extends string>(name: string, help: string, labelNames: L[]): Counter<L> {
+  #addCounter<L extends string>(
+    name: string,
+    help: string,
+    labelNames: L[],
+    options?: { collect: () => void },
+  ): Counter<L> {
     this.#addDescription("counter", name, help, labelNames);
-    return new Counter({
-      name: `metamaster_${name}`,
-      help,
-      labelNames,
-      registers: [this.registry],
-      collect: () => this.#countWrites(),
-    });
+    const registers = [this.registry];
+    return new Counter({ name: `metamaster_${name}`, help, labelNames, registers, ...options });
   }
 
   /** Registers and returns the gauge `metamaster_<name>`, and lists it for the reference page. */
@@ -569,6 +571,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     help: string,
     buckets: number[],
     labelNames: L[],
+    options?: { collect: () => void },
   ): Histogram<L> {
     this.#addDescription("histogram", name, help, labelNames);
     return new Histogram({
@@ -577,7 +580,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       buckets,
       labelNames,
       registers: [this.registry],
-      collect: () => this.#countWrites(),
+      ...options,
     });
   }
 
