@@ -2,6 +2,7 @@ import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
+import { setImmediate } from "node:timers/promises";
 import tls from "node:tls";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../sidecar/src/base/errors.ts";
@@ -186,7 +187,7 @@ export function proxyTests(program: () => string): void {
     },
   );
 
-  test("the pieces of a long reply share barriers, and short replies don't wait for each other", async () => {
+  test("the pieces of a long reply share slow barriers", async () => {
     const pieces = 300;
     answer = (_, socket) => {
       void (async () => {
@@ -206,14 +207,31 @@ export function proxyTests(program: () => string): void {
         durable = Math.max(durable, barriers[next]?.sent ?? 0);
         barriers[next]?.resolve();
       }
-      await clock.sleep(1);
-      expect(received().length).toBeLessThanOrEqual(Math.max(durable, barriers.at(-1)?.sent ?? 0));
+      await clock.sleep(20);
+      expect(received().length).toBeLessThanOrEqual(durable);
     }
     expect(barriers.length).toBeLessThan(10 + (clock.monotonicMs() - startMs) / 8);
-    const before = barriers.length;
-    answer = (request, other) => other.write(request.toUpperCase());
-    socket.write("short");
-    await until(() => barriers.length === before + 1);
+  });
+
+  test("the rest of a reply asks for its barrier at once if no other one is open", async () => {
+    const requests = new Map<string, Socket>();
+    answer = (request, socket) => requests.set(request, socket);
+    const reader = await client();
+    const other = await client();
+    reader.socket.write("scan");
+    await until(() => requests.has("scan"));
+    requests.get("scan")?.write("first");
+    await until(() => barriers.length === 1);
+    barriers[0]?.resolve();
+    await until(() => reader.received() === "first");
+
+    requests.get("scan")?.write("rest");
+    // The proxy forwards the second request only after the turn in which it has read the rest.
+    for (const request of ["one", "two"]) {
+      other.socket.write(request);
+      while (!requests.has(request)) await setImmediate();
+    }
+    expect([barriers.length, reader.received()]).toEqual([2, "first"]);
   });
 
   test("a reply is held while barriers fail, and delivered after the next one", async () => {
