@@ -1,4 +1,5 @@
 import { posix } from "node:path";
+import pMap from "p-map";
 import type { Clock } from "../../base/clock.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -24,6 +25,8 @@ const TICK_MS = 1000;
  * How often the inspection repeats, since a master can open files and change options at any time.
  */
 const TICKS_BETWEEN_CHECKS = 10;
+/** How many databases have their options read at once. The master's first reply waits for all. */
+const PARALLEL_DATABASES = 16;
 
 /**
  * The facts about a running master that decide whether its writes can be protected. Paths inside
@@ -148,7 +151,7 @@ export class MasterInspector {
     let hasIoUring = false;
 
     for (const pid of new Set(holders.map((each) => each.pid))) {
-      const open = await openFilesOf(pid);
+      const open = await openFilesOf(pid, this.#deps.dataDirectory);
       if (open === undefined) {
         hidden.push(...(await this.#describeHiddenProcess(pid)));
         continue;
@@ -157,7 +160,7 @@ export class MasterInspector {
       hasIoUring ||= open.hasIoUring;
       for (const written of open.written) {
         const file = await this.#identify(written, "File");
-        if (file.place === "Outside" && (await isStillOpen(written))) outside.add(file.path);
+        if (file.place === "Outside" && isStillOpen(written)) outside.add(file.path);
         if (file.place === "Replicated" && written.syncsEachWrite) syncEachWrite.add(file.path);
       }
       for (const mapping of await mappedFilesOf(pid)) {
@@ -227,11 +230,11 @@ export class MasterInspector {
     const manualWalFlush: string[] = [];
     let hasDatabase = false;
 
-    for (const directory of directories) {
-      if ((await fs.stat(`${directory}/CURRENT`)) === undefined) continue;
+    const read = async (directory: string): Promise<void> => {
+      if ((await fs.stat(`${directory}/CURRENT`)) === undefined) return;
       hasDatabase = true;
       const name = newestOptions(await fs.list(directory));
-      if (name === undefined) continue;
+      if (name === undefined) return;
 
       const path = `${directory}/${name}`;
       const isManual =
@@ -242,8 +245,9 @@ export class MasterInspector {
       // A database beside those that the master has open may be an old copy.
       const mayBeWritten = locked.size === 0 || locked.has(posix.join(directory, "LOCK"));
       if (isManual && mayBeWritten) manualWalFlush.push(database);
-    }
-    return { hasDatabase, manualWalFlush };
+    };
+    await pMap(directories, read, { concurrency: PARALLEL_DATABASES });
+    return { hasDatabase, manualWalFlush: manualWalFlush.toSorted() };
   }
 }
 

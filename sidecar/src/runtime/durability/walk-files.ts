@@ -1,5 +1,9 @@
+import { pMapIterable } from "p-map";
 import { hasCode } from "../../base/errors.ts";
-import type { FileStat, FileSystem } from "../../base/file-system.ts";
+import type { DirectoryEntry, FileStat, FileSystem } from "../../base/file-system.ts";
+
+/** A barrier may wait for a walk, and each listing waits for a turn of the event loop. */
+const PARALLEL_LISTINGS = 16;
 
 export type ReadableFiles = Pick<FileSystem, "stat" | "list" | "open">;
 
@@ -22,21 +26,41 @@ export async function* walkFiles(
   root: string,
   isWanted: (path: string, isDirectory: boolean, isInDatabase: boolean) => boolean = () => true,
 ): AsyncGenerator<FoundFile> {
-  const paths = [""];
-  for (const path of paths) {
-    const local = `${root}/${path}`;
-    const stat = await fs.stat(local).catch(ignoreUnreadable);
-    if (stat === undefined) continue;
-    yield { path, stat };
+  const read = (path: string): Promise<ListedFile | undefined> => listFile(fs, root, path);
+  for (let level = [""]; level.length > 0;) {
+    const nextLevel: string[] = [];
+    for await (const file of pMapIterable(level, read, { concurrency: PARALLEL_LISTINGS })) {
+      if (file === undefined) continue;
+      const { path, stat, entries } = file;
+      yield { path, stat };
 
-    if (stat.kind !== "directory") continue;
-    const entries = (await fs.list(local).catch(ignoreUnreadable)) ?? [];
-    const isDatabase = entries.some(({ name }) => name === "CURRENT");
-    for (const { name, kind } of entries) {
-      const below = path === "" ? name : `${path}/${name}`;
-      if (kind !== "other" && isWanted(below, kind === "directory", isDatabase)) paths.push(below);
+      const isDatabase = entries.some(({ name }) => name === "CURRENT");
+      for (const { name, kind } of entries) {
+        const below = path === "" ? name : `${path}/${name}`;
+        const isDirectory = kind === "directory";
+        if (kind !== "other" && isWanted(below, isDirectory, isDatabase)) nextLevel.push(below);
+      }
     }
+    level = nextLevel;
   }
+}
+
+/** A file, with its entries if it is a directory. */
+interface ListedFile extends FoundFile {
+  readonly entries: readonly DirectoryEntry[];
+}
+
+/** Measures a file and lists it if it is a directory. Returns undefined if it can't be read. */
+async function listFile(
+  fs: ReadableFiles,
+  root: string,
+  path: string,
+): Promise<ListedFile | undefined> {
+  const local = `${root}/${path}`;
+  const stat = await fs.stat(local).catch(ignoreUnreadable);
+  if (stat === undefined) return undefined;
+  const entries = stat.kind === "directory" ? await fs.list(local).catch(ignoreUnreadable) : [];
+  return { path, stat, entries: entries ?? [] };
 }
 
 /**

@@ -1,13 +1,17 @@
 import type { BigIntStats } from "node:fs";
 import { readdir, readFile, readlink, stat } from "node:fs/promises";
-import { parseDescriptorInfo, pathIn, type Descriptor } from "./descriptors.ts";
+import { setImmediate } from "node:timers/promises";
+import { fileOf, infoOf, pathIn, targetOf, type Descriptor } from "./descriptors.ts";
 import { ignoreGone } from "./unless-gone.ts";
 
 /**
- * Finds the files that a process writes. These functions are asynchronous, because a master has
- * thousands of open files.
+ * Finds the files that a process writes. A master has thousands of open files, and its first reply
+ * waits for this search. So most calls are synchronous. In the thread pool, each of them would wait
+ * for a turn of the event loop, which is busy after a takeover.
  */
 
+/** The event loop runs after this many descriptors, so that writes wait for under a millisecond. */
+const DESCRIPTORS_PER_TURN = 128;
 /** The first descriptor after the standard streams, whose output is not the master's data. */
 const FIRST_DESCRIPTOR = 3;
 const KERNEL_FILES = /^\/(dev|proc|sys)\//;
@@ -47,8 +51,14 @@ export interface OpenFiles {
  * Returns undefined if the process has exited, or if we may not inspect it. Inspecting needs either
  * `CAP_SYS_PTRACE`, or a dumpable process whose user, group and capabilities we have too
  * (ptrace(2)).
+ *
+ * It calls `stat` in the main thread only for files below `dataDirectory`, if that is given. Other
+ * files use the thread pool, because their mount may hang.
  */
-export async function openFilesOf(pid: number): Promise<OpenFiles | undefined> {
+export async function openFilesOf(
+  pid: number,
+  dataDirectory?: string,
+): Promise<OpenFiles | undefined> {
   // Try a link first. With `CAP_DAC_OVERRIDE` alone, descriptors can be listed but not followed.
   const descriptors = await readlink(`/proc/${pid}/root`)
     .then(() => readdir(`/proc/${pid}/fd`))
@@ -57,14 +67,16 @@ export async function openFilesOf(pid: number): Promise<OpenFiles | undefined> {
 
   const written: WrittenFile[] = [];
   let hasIoUring = false;
-  for (const descriptor of descriptors) {
+  for (const [index, descriptor] of descriptors.entries()) {
+    if ((index + 1) % DESCRIPTORS_PER_TURN === 0) await setImmediate();
     if (Number(descriptor) < FIRST_DESCRIPTOR) continue;
     // The process may close the descriptor at any time.
-    const path = (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(ignoreGone)) ?? "";
+    const path = targetOf({ pid, descriptor }) ?? "";
     hasIoUring ||= path === "anon_inode:[io_uring]";
     // Most open files are tables.
     if (!path.startsWith("/") || path.endsWith(".sst") || KERNEL_FILES.test(path)) continue;
-    const file = await writtenFile(pid, descriptor, path).catch(ignoreGone);
+    const isInside = dataDirectory !== undefined && path.startsWith(`${dataDirectory}/`);
+    const file = await writtenFile({ pid, descriptor }, path, isInside);
     if (file !== undefined) written.push(file);
   }
   return { written, hasIoUring };
@@ -93,8 +105,8 @@ function openFileOf(pid: number, path: string, { dev, ino, nlink }: BigIntStats)
  * Returns whether the process still has the file open at the same path. False if the file was
  * closed, renamed or removed in the meantime.
  */
-export async function isStillOpen({ pid, descriptor, path }: WrittenFile): Promise<boolean> {
-  return (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(ignoreGone)) === path;
+export function isStillOpen(file: WrittenFile): boolean {
+  return targetOf(file) === file.path;
 }
 
 /**
@@ -102,14 +114,16 @@ export async function isStillOpen({ pid, descriptor, path }: WrittenFile): Promi
  * open for writing and has not been deleted.
  */
 async function writtenFile(
-  pid: number,
-  descriptor: string,
+  { pid, descriptor }: Descriptor,
   path: string,
+  isInside: boolean,
 ): Promise<WrittenFile | undefined> {
-  const info = await readFile(`/proc/${pid}/fdinfo/${descriptor}`, "utf8");
-  const { isWritable, syncsEachWrite } = parseDescriptorInfo(info);
-  if (!isWritable) return undefined;
-  const found = await stat(`/proc/${pid}/fd/${descriptor}`, { bigint: true });
-  if (!found.isFile() || found.nlink === 0n || path.endsWith(" (deleted)")) return undefined;
-  return { ...openFileOf(pid, path, found), descriptor, syncsEachWrite };
+  const info = infoOf({ pid, descriptor });
+  if (info?.isWritable !== true) return undefined;
+  const found = isInside
+    ? fileOf({ pid, descriptor })
+    : await stat(`/proc/${pid}/fd/${descriptor}`, { bigint: true }).catch(ignoreGone);
+  if (found?.isFile() !== true || found.nlink === 0n || path.endsWith(" (deleted)"))
+    return undefined;
+  return { ...openFileOf(pid, path, found), descriptor, syncsEachWrite: info.syncsEachWrite };
 }
