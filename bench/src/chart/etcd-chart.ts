@@ -4,7 +4,7 @@ import { barChart, rate, samplesOf, type SavedRun } from "./bar-chart.ts";
 const PANELS = [
   ...["1 client", "64 clients"].map((clients) => ({
     title: `Durable rows per second, ${clients} (more is better)`,
-    row: `durable rows a second with Standby, ${clients}`,
+    row: `durable rows a second with the defaults, ${clients}`,
     ours: "our",
     theirs: "their",
     format: rate,
@@ -28,5 +28,9 @@ export function etcdChart(run: SavedRun): string {
       { name: "etcd", isOurs: false, samples: samplesOf(run, row, theirs) },
     ],
   }));
-  return barChart(panels, "barrier.waitFor: Standby, failover.detection: 1500ms.", run);
+  return barChart(
+    panels,
+    "Rates with OnReply, downtime with the barrier. failover.detection: 1500ms.",
+    run,
+  );
 }
