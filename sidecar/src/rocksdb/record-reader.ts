@@ -449,3 +449,16 @@ export function unreadableEnd(state: RecordState, foundBytes: number): string | 
   if (state.cause === "zeros" && state.offset < foundBytes) return undefined;
   return `offset ${state.offset}: ${state.reason}`;
 }
+
+/**
+ * Returns offset and reason if a file has invalid bytes after its first `foundBytes`, and otherwise
+ * undefined. Those were written while this process was running, so no power failure has left them.
+ * They hide a record that the master has written completely.
+ */
+export function hiddenRecord(state: RecordState, foundBytes: number): string | undefined {
+  const isInvalid =
+    state.kind === "corrupt" || (state.kind === "torn" && state.cause !== "partial");
+  return isInvalid && state.offset >= foundBytes
+    ? `offset ${state.offset}: ${state.reason}`
+    : undefined;
+}

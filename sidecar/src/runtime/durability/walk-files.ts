@@ -2,7 +2,10 @@ import { pMapIterable } from "p-map";
 import { hasCode } from "../../base/errors.ts";
 import type { DirectoryEntry, FileStat, FileSystem } from "../../base/file-system.ts";
 
-/** A barrier may wait for a walk, and each listing waits for a turn of the event loop. */
+/**
+ * How many files are measured and listed at once. One at a time would delay a barrier, because each
+ * listing waits for a turn of the event loop.
+ */
 const PARALLEL_LISTINGS = 16;
 
 export type ReadableFiles = Pick<FileSystem, "stat" | "list" | "open">;
@@ -50,7 +53,7 @@ interface ListedFile extends FoundFile {
   readonly entries: readonly DirectoryEntry[];
 }
 
-/** Measures a file and lists it if it is a directory. Returns undefined if it can't be read. */
+/** Measures a file, and lists it if it is a readable directory. Undefined if it can't be measured. */
 async function listFile(
   fs: ReadableFiles,
   root: string,

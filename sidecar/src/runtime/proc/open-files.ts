@@ -10,7 +10,7 @@ import { ignoreGone } from "./unless-gone.ts";
  * for a turn of the event loop, which is busy after a takeover.
  */
 
-/** The event loop runs after this many descriptors, so that writes wait for under a millisecond. */
+/** The event loop runs after this many descriptors, so that writes wait only briefly. */
 const DESCRIPTORS_PER_TURN = 128;
 /** The first descriptor after the standard streams, whose output is not the master's data. */
 const FIRST_DESCRIPTOR = 3;
@@ -123,7 +123,8 @@ async function writtenFile(
   const found = isInside
     ? fileOf({ pid, descriptor })
     : await stat(`/proc/${pid}/fd/${descriptor}`, { bigint: true }).catch(ignoreGone);
-  if (found?.isFile() !== true || found.nlink === 0n || path.endsWith(" (deleted)"))
+  if (found?.isFile() !== true || found.nlink === 0n || path.endsWith(" (deleted)")) {
     return undefined;
+  }
   return { ...openFileOf(pid, path, found), descriptor, syncsEachWrite: info.syncsEachWrite };
 }

@@ -81,6 +81,12 @@ export class Surveys {
     const { files, checkpoints, filterWaits, required, signal } = this.#deps;
     const { cut, requirement } = followed;
     const { cause } = required;
+    const dependent = cause === undefined ? files.dependentChanges(cut) : undefined;
+    const isGroup = cause !== undefined || dependent !== undefined;
+    // Later writes may depend on a damaged record. For example, a master trims its journal after a
+    // flush.
+    for (const database of files.databases) database.checkNothingIsHidden(isGroup);
+
     if (cause !== undefined) {
       await checkpoints.makeBlocking(followed, cause.reason, signal);
       files.extraFiles.recordShipped(cut.extraFiles);
@@ -88,7 +94,6 @@ export class Surveys {
       return required.cause === undefined;
     }
 
-    const dependent = files.dependentChanges(cut);
     if (dependent !== undefined) {
       // Nothing may be shipped after a damaged WAL of any database, unless this group has a
       // MANIFEST of that database, which may be past the damage.

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from "node:util";
 import type { ManifestPosition } from "../../disk/database/covered-manifests.ts";
-import { unreadableEnd } from "../../../rocksdb/record-reader.ts";
+import { hiddenRecord, unreadableEnd } from "../../../rocksdb/record-reader.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import type { FileHandle } from "../../../base/file-system.ts";
 import { classify, mayBeFiltered } from "../../../rocksdb/classify-edit.ts";
@@ -120,6 +120,11 @@ export class ManifestTracker {
    */
   get unreadableEnd(): string | undefined {
     return unreadableEnd(this.#cursor.state, this.#foundBytes);
+  }
+
+  /** Describes an edit that was damaged before it was read, or returns undefined. */
+  get hiddenEdit(): string | undefined {
+    return this.#name === "" ? undefined : hiddenRecord(this.#cursor.state, this.#foundBytes);
   }
 
   /** Returns the file offset after the last whole edit or atomic group that was read. */

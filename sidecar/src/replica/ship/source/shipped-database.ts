@@ -684,8 +684,8 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /**
-   * Returns the error that keeps a barrier from covering all of this database, or undefined. An
-   * unreadable last record in a WAL or the MANIFEST counts only until the master has exited.
+   * Returns the error that keeps a barrier from covering all of this database, or undefined. Here,
+   * an unreadable last record counts only until the master has exited. See `checkNothingIsHidden`.
    */
   problem(hasMasterEnded: boolean): unknown {
     const file = this.wals.files.find(({ problem }) => problem !== undefined);
@@ -698,6 +698,21 @@ export class ShippedDatabase implements CutDatabase {
         ? this.wals.unreadableEnd()
         : { path: this.replicatedPath(name), fault: `is damaged at ${end}` };
     return damage && new DamageFound(damage, false);
+  }
+
+  /**
+   * Throws `DamageFound` if a record was damaged before it was read, so that the cut's later writes
+   * must not be shipped. Plain WAL ends before such a record of its own, so a WAL matters only if
+   * the cut is shipped as a group.
+   */
+  checkNothingIsHidden(isGroup: boolean): void {
+    const { name, hiddenEdit } = this.manifest;
+    if (hiddenEdit !== undefined) {
+      const damage = { path: this.replicatedPath(name), fault: `is damaged at ${hiddenEdit}` };
+      throw new DamageFound(damage, false);
+    }
+    const damage = isGroup ? this.wals.findHiddenWrite(this.minimumWal) : undefined;
+    if (damage !== undefined) throw new DamageFound(damage, false);
   }
 
   /** Returns how many bytes of the current MANIFEST the log has. */
