@@ -48,7 +48,7 @@ async function logContent(): Promise<unknown[]> {
   return [await bench.prefixes(), await bench.prefixes("other"), hasNote];
 }
 
-/** Writes both without an `await` in between, so that one cut sees both. */
+/** Writes a damaged record and a later change. No `await` comes between, so one cut sees both. */
 function hideRecord(world: World, file: HiddenFile, fault: string, later: string): void {
   const record = Buffer.from(world.database.clone().batch());
   appendFileSync(world.database[file], FAULTS[fault]!(record));

@@ -61,6 +61,7 @@ test("an inspection doesn't wait for a busy event loop once for each file or dat
     const inspection = inspectorOf(root, directories).inspect();
     let turns = 0;
     while ((await Promise.race([inspection, setImmediate()])) === undefined) {
+      // This blocks the main thread for 10 ms, as a survey does.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
       turns++;
     }

@@ -484,7 +484,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     if (this.#uncounted.barrierMs.push(waitedMs) >= UNCOUNTED_MAX) this.#countWrites();
   }
 
-  /** Adds the writes since the last call to their two metrics, which call it when they are read. */
+  /** Adds the uncounted writes to the WAL counter and the barrier histogram. A scrape calls it. */
   #countWrites(): void {
     const { walBytes, barrierMs } = this.#uncounted;
     for (const [database, bytes] of walBytes) this.#walBytes.inc({ database }, bytes);

@@ -6,8 +6,8 @@ import { ignoreGone } from "./unless-gone.ts";
 
 /**
  * Finds the files that a process writes. A master has thousands of open files, and its first reply
- * waits for this search. So most calls are synchronous. In the thread pool, each of them would wait
- * for a turn of the event loop, which is busy after a takeover.
+ * waits for this search. A call in the thread pool waits for a turn of the event loop, which is
+ * busy after a takeover. So most calls here are synchronous.
  */
 
 /** The event loop runs after this many descriptors, so that writes wait only briefly. */

@@ -701,9 +701,9 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /**
-   * Throws `DamageFound` if a record was damaged before it was read, so that the cut's later writes
-   * must not be shipped. Plain WAL ends before such a record of its own, so a WAL matters only if
-   * the cut is shipped as a group.
+   * Throws `DamageFound` if a record was damaged before it was read, because later writes may
+   * depend on it. The WALs are checked only if the cut is shipped as a group. Otherwise only one
+   * database has new WAL, and shipping it stops at the damaged record anyway.
    */
   checkNothingIsHidden(isGroup: boolean): void {
     const { name, hiddenEdit } = this.manifest;
