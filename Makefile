@@ -202,6 +202,8 @@ $(NATIVE)/hold $(NATIVE)/hold-replies $(NATIVE)/cut-network: $(NATIVE)/%: sideca
 	@mkdir -p $(@D)
 	@$(CC) $(PROGRAM_FLAGS) -o $@ $< || $(WITHOUT_CC)
 
+$(NATIVE)/hold-replies: $(wildcard sidecar/native/proxy/*.h)
+
 release: needs-linux+debian+go build ### the files of a release in dist/releases (Debian or Ubuntu, Go; IMAGE=repository@digest)
 	@node release/main.ts --out="$(or $(OUT),dist/releases)" --image="$(IMAGE)" --homepage="$(HOMEPAGE)"
 

@@ -7,7 +7,8 @@ import { globSync, readFileSync } from "node:fs";
 const PAGE = "scripts/removals.md";
 const SOURCES = [
   "{api,sidecar,operator,kubectl}/src/**/*.ts",
-  "sidecar/{bin,native}/*",
+  "sidecar/bin/*",
+  "sidecar/native/**/*.[ch]",
   "examples/demo/*.ts",
 ];
 /** Tests, and the generators of the documentation. */

@@ -17,6 +17,7 @@ const failover = z.object({
   epoch: z.number(),
   slot: z.number().optional(),
   atWallMs: z.number(),
+  earlierMs: z.number().optional(),
   stopMs: z.number().optional(),
   detectMs: z.number().optional(),
   leaseMs: z.number().optional(),
@@ -244,7 +245,9 @@ export const statusSchema = z.object({
       member: z.string().optional(),
       hasTails: z.boolean().optional(),
       backlog: backlog.optional(),
-      problem: z.object({ reason: z.string(), message: z.string() }).optional(),
+      problem: z
+        .object({ reason: z.string(), message: z.string(), seconds: z.number().optional() })
+        .optional(),
       slowsWrites: z.boolean().optional(),
       isInOtherZone: z.boolean().optional(),
       grantAgeSeconds: z.number().optional(),
@@ -271,6 +274,8 @@ export const statusSchema = z.object({
   isCompletingSwitchover: z.boolean().optional(),
   /** The last epoch in which this member began to step down for a switchover or an undo. */
   handedOverEpoch: z.number().optional(),
+  /** This member's proxies take clients for the next primary. */
+  isPassingClients: z.boolean().optional(),
   /** The last canary failure that this member has read in the log. `cause` is a `FailureCause`. */
   failedCanary: z
     .object({ member: z.string(), epoch: z.number(), cause: z.string(), reason: z.string() })

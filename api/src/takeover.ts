@@ -3,6 +3,7 @@
  * it. A member reports a phase's duration in the field with its name and `Ms`, such as `claimMs`.
  */
 export const TAKEOVER_PHASES = [
+  ["earlier", "earlier waits and attempts"],
   ["stop", "stop the old master"],
   ["detect", "detect"],
   ["lease", "wait for the lease"],

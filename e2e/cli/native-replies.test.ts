@@ -131,6 +131,7 @@ describe("the program compares the master's files", () => {
     client.destroy();
     master.close();
     await serving;
+    await holder.close({ patienceMs: 0, deadlineMs: 0 });
     rmSync(directory, { recursive: true });
   });
 
@@ -208,7 +209,7 @@ describe("the program compares the master's files", () => {
     const pid = programPid();
     process.kill(pid, "SIGSTOP");
     client.write("?");
-    const stopped = holder.stopRequests();
+    const stopped = holder.drain({ patienceMs: 0, deadlineMs: 0 });
     expect(await Promise.race([stopped, sleep(200, "waits")])).toBe("waits");
     process.kill(pid, "SIGCONT");
     await stopped;
@@ -221,7 +222,7 @@ describe("the program compares the master's files", () => {
   test("a planned stop kills a program that doesn't answer", async () => {
     const reset = once(client, "error");
     process.kill(programPid(), "SIGSTOP");
-    await holder.stopRequests();
+    await holder.drain({ patienceMs: 0, deadlineMs: 0 });
     expect((await reset)[0]).toMatchObject({ code: "ECONNRESET" });
   });
 

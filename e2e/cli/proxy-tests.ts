@@ -263,31 +263,31 @@ export function proxyTests(program: () => string): void {
     expect((await client()).closed()).toBe(false);
   });
 
-  test("before a planned stop requests stay with the sidecar, and earlier replies still arrive", async () => {
+  test("in a planned stop, a held reply still arrives, and new clients wait for the next master", async () => {
     const first = await client();
-    const second = await client();
+    const unused = await client();
     first.socket.write("one");
     await until(() => barriers.length === 1);
-    const quiet = proxy.quiesce();
-    second.socket.write("two");
-    const third = await client();
-    third.socket.write("three");
+    const quiet = proxy.quiesce({ keepsPort: true });
+    await durableUntil(first.closed);
     await quiet;
-    expect(sent).toBe(3);
-    barriers[0]?.resolve();
-    await until(() => first.received() === "ONE");
+    expect(first.received()).toBe("ONE");
+
+    unused.socket.write("two");
+    const late = await client();
+    late.socket.write("three");
     // A master that waits for its clients can end.
     await new Promise<void>((resolve) => master.close(() => resolve()));
-    master.listen(masterPort, MASTER_HOST);
-    // The next term passes requests on again.
     roles.enter("Fencing", "the master has ended");
-    await until(() => second.closed() && third.closed());
-    expect(sent).toBe(3);
-    await untilProgramEnded();
-    roles.enter("Primary", "serving", { epoch: 2, writable: true });
-    const { socket } = await client();
-    socket.write("four");
-    await until(() => sent === 7);
+    roles.enter("Promoting", "starting", { epoch: 2, writable: true });
+    await clock.sleep(100);
+    expect([sent, unused.closed(), late.closed()]).toEqual([3, false, false]);
+
+    barriers = [];
+    master.listen(masterPort, MASTER_HOST);
+    await until(() => sent === 11 && barriers.length > 0);
+    expect(unused.received() + late.received()).toBe("");
+    await durableUntil(() => unused.received() === "TWO" && late.received() === "THREE");
   });
 
   test("a planned stop disconnects all clients, however long the master takes to end", async () => {
@@ -319,19 +319,20 @@ export function proxyTests(program: () => string): void {
   });
 
   test("a request during a planned stop gets a reset instead of an empty reply", async () => {
-    const { socket } = await client();
+    const { socket, received } = await client();
     const end = once(socket, "end").then(
       () => "an empty reply",
       (error: unknown) => error,
     );
-    await proxy.quiesce();
-    socket.write("list");
-    // The master ends, and its connections with it.
-    for (const other of sockets) if (other !== socket) other.end();
-    await clock.sleep(20);
-    for (const barrier of barriers) barrier.resolve();
-    await clock.sleep(20);
-    roles.enter("Fencing", "the master has ended");
+    socket.write("get");
+    await durableUntil(() => received() === "GET");
+    // The request arrives when the master already knows that the connection ends.
+    const connection = sockets.find(({ localAddress }) => localAddress === MASTER_HOST)!;
+    connection.removeAllListeners("end");
+    connection.on("end", () => socket.write("list", () => connection.end()));
+    const quiet = proxy.quiesce();
+    await durableUntil(() => socket.destroyed);
+    await quiet;
     expect(await end).toMatchObject({ code: "ECONNRESET" });
   });
 

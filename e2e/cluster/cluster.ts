@@ -60,6 +60,11 @@ export interface ClusterNode {
   /** Suspends only the kubelet until `startKubelet`. Containers keep running. */
   stopKubelet(): Promise<void>;
   startKubelet(): Promise<void>;
+  /** Suspends only kube-proxy until `startKubeProxy`. The node keeps its routes to Services. */
+  stopKubeProxy(): Promise<void>;
+  startKubeProxy(): Promise<void>;
+  /** Makes an image unknown to new containers on this node. */
+  removeImage(image: string): Promise<void>;
   /** Drops all packets from and to this peer until `reconnect`. Processes keep running. */
   disconnect(from?: Peer): Promise<void>;
   reconnect(): Promise<void>;

@@ -106,7 +106,10 @@ const hello: Required<Omit<Hello, "isHot" | "secret" | "resumes">> = {
   tail: id,
 };
 const messages: {
-  [Type in Exclude<PeerMessage["type"], "Probe">]: Extract<PeerMessage, { type: Type }>;
+  [Type in Exclude<PeerMessage["type"], "Probe" | "AwaitServing" | "Serving">]: Extract<
+    PeerMessage,
+    { type: Type }
+  >;
 } = {
   Hello: { type: "Hello", hello },
   Grant: { type: "Grant", slot: 2, receivedBytes: 3 },

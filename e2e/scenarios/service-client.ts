@@ -1,6 +1,13 @@
 import { expect } from "@jest/globals";
+import { downtimeMs } from "../../api/src/takeover.ts";
+import type { Status } from "../../crds/src/index.ts";
 import { eventually } from "../tools/wait.ts";
-import { interruptionsOf, longestDisagreement, type Write } from "./client-timeline.ts";
+import {
+  interruptionsOf,
+  longestDisagreement,
+  type Interruption,
+  type Write,
+} from "./client-timeline.ts";
 import { IMAGE } from "./images.ts";
 import { recordMeasurement } from "./measurements.ts";
 import { MASTER_PORT, type MetaCluster } from "./meta-cluster.ts";
@@ -23,13 +30,13 @@ const DISAGREEMENT_MS_MAX = 15_000;
  */
 const PROGRAM = `
 const { createServer, request } = require("node:http");
-const [, url] = process.argv;
+const [, url, callMs] = process.argv;
 const prefix = "${PREFIX}" + Date.now();
 const writes = [];
 createServer(({ url }, answer) => answer.end(JSON.stringify(writes.slice(Number(url.slice(1))))))
   .listen(${RESULTS_PORT});
 const put = (key) => new Promise((resolve) => {
-  const sent = request(url + key, { method: "PUT", agent: false, timeout: ${CALL_MS} }, (answer) => {
+  const sent = request(url + key, { method: "PUT", agent: false, timeout: Number(callMs) }, (answer) => {
     answer.resume();
     answer.on("end", () => resolve(answer.statusCode === 200));
     answer.on("error", () => resolve(false));
@@ -63,7 +70,11 @@ export class ServiceClient {
   }
 
   /** `nodeName`: a node that the scenario leaves alone. Default: any. */
-  static async start(meta: MetaCluster, nodeName?: string): Promise<ServiceClient> {
+  static async start(
+    meta: MetaCluster,
+    nodeName?: string,
+    callMs = CALL_MS,
+  ): Promise<ServiceClient> {
     const name = `${meta.name}-client`;
     const pod = {
       apiVersion: "v1",
@@ -90,6 +101,7 @@ export class ServiceClient {
               PROGRAM,
               "--",
               `http://${meta.name}-primary:${MASTER_PORT}/kv/`,
+              `${callMs}`,
             ],
             // Without it, a busy node stops the client for seconds, which looks like an outage.
             resources: { requests: { cpu: "200m" } },
@@ -150,6 +162,10 @@ export interface ServingOptions {
   readonly clientNode?: string;
   /** The scenario stops the operator, which leaves the status as it was. */
   readonly withoutOperator?: boolean;
+  /** How long the client waits for an answer. */
+  readonly callMs?: number;
+  /** The last takeover must report the outage that the client has seen before it. */
+  readonly checksOutage?: boolean;
   /** For a master that can't list its rows. */
   readonly missingRows?: typeof missingRows;
 }
@@ -166,7 +182,11 @@ export async function whileServing(
 ): Promise<void> {
   const { goalMs = GOAL_MS, clientNode, withoutOperator = false } = options;
   const findMissing = options.missingRows ?? missingRows;
-  const client = await ServiceClient.start(meta, clientNode ?? (await nodeWithoutPrimary(meta)));
+  const client = await ServiceClient.start(
+    meta,
+    clientNode ?? (await nodeWithoutPrimary(meta)),
+    options.callMs,
+  );
   const over = new AbortController();
   try {
     await client.untilAcknowledged(5);
@@ -182,6 +202,7 @@ export async function whileServing(
       .toSorted((a, b) => b.ms - a.ms);
     await recordMeasurement(`client: ${name}`, { goalMs, interruptions, disagreement });
     expect(await findMissing(meta, await client.acknowledged())).toEqual([]);
+    if (options.checksOutage === true) await checkReportedOutage(meta, name, interruptions);
     if (disagreement && disagreement.ms > (options.disagreementMsMax ?? DISAGREEMENT_MS_MAX)) {
       const during = writes.filter(
         ({ atMs }) => atMs >= disagreement.atMs && atMs <= disagreement.atMs + disagreement.ms,
@@ -195,6 +216,27 @@ export async function whileServing(
     over.abort();
     await client.stop();
   }
+}
+
+/** Checks that the last takeover's figure is at most 2 s below the interruption that it has ended. */
+async function checkReportedOutage(
+  meta: MetaCluster,
+  name: string,
+  interruptions: readonly Interruption[],
+): Promise<void> {
+  const { time, milliseconds } = await eventually("the status has the whole takeover", async () => {
+    const { epoch, lastFailover } = (await meta.get())["status"] as Status;
+    const isWhole =
+      lastFailover?.epoch === epoch && "service" in (lastFailover?.milliseconds ?? {});
+    return isWhole ? lastFailover : undefined;
+  });
+  const healthyMs = Date.parse(time);
+  const ended = interruptions.find(
+    ({ atMs, ms }) => atMs < healthyMs && healthyMs < atMs + ms + 2000,
+  );
+  const figures = { reportedMs: downtimeMs(milliseconds), clientMs: ended?.ms ?? 0, milliseconds };
+  await recordMeasurement(`outage: ${name}`, figures);
+  expect(figures.reportedMs).toBeGreaterThan(figures.clientMs - 2000);
 }
 
 /** Writes some rows through the Service. Returns their keys. */

@@ -6,6 +6,7 @@
  *   hold preload COMMAND...   starts the command at once
  *   hold liveness COMMAND...  runs a probe's command, or exits with 0 while the probe must not
  *                             fail; the same goes for `startup` and `readiness`
+ *   hold idle                 does nothing until SIGTERM, so that its container keeps an image
  *
  * With `durability: OnSync`, `master` and `preload` also add the library to LD_PRELOAD.
  *
@@ -133,8 +134,18 @@ static int run_probe(const char *program, const char *kind, char **command) {
   return WEXITSTATUS(status);
 }
 
+/* Waits for SIGTERM, and returns the exit code 0. */
+static int wait_for_termination(void) {
+  sigset_t termination;
+  sigemptyset(&termination);
+  sigaddset(&termination, SIGTERM);
+  sigprocmask(SIG_BLOCK, &termination, 0);
+  return sigwait(&termination, &(int){0});
+}
+
 int main(int count, char **arguments) {
   char pid[24];
+  if (count == 2 && strcmp(arguments[1], "idle") == 0) return wait_for_termination();
   if (count < 3) {
     fprintf(stderr,
             "usage: /DIRECTORY/hold master|preload|startup|liveness|readiness COMMAND...\n");

@@ -41,13 +41,13 @@ export class RunningProxy {
   readonly problems = testProblems();
   /** How many barriers the proxy has asked for. */
   barriers = 0;
-  readonly #proxy: ReplyProxy;
+  readonly proxy: ReplyProxy;
   readonly #stop = new AbortController();
   readonly #running: Promise<void>;
 
   private constructor(config: ReplyProxyConfig, more: Partial<ReplyProxyDeps>) {
     const clock = new SystemClock();
-    this.#proxy = new ReplyProxy(config, {
+    this.proxy = new ReplyProxy(config, {
       clock,
       logger: silent,
       problems: this.problems,
@@ -61,7 +61,7 @@ export class RunningProxy {
     });
     const roles = new RoleBoard(clock);
     roles.enter("Primary", "serving", { epoch: 1, writable: true });
-    this.#running = this.#proxy.run(roles, this.#stop.signal);
+    this.#running = this.proxy.run(roles, this.#stop.signal);
   }
 
   /** Starts a proxy, and waits until it listens. */
@@ -70,7 +70,7 @@ export class RunningProxy {
     more: Partial<ReplyProxyDeps> = {},
   ): Promise<RunningProxy> {
     const running = new RunningProxy(config, more);
-    await until("the proxy listens", () => running.#proxy.isListening, { intervalMs: 2 });
+    await until("the proxy listens", () => running.proxy.isListening, { intervalMs: 2 });
     return running;
   }
 

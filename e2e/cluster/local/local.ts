@@ -107,6 +107,9 @@ export class LocalCluster implements Cluster {
       thaw: () => machine.do("freezer", index, "THAWED"),
       stopKubelet: () => machine.do("kubelet_signal", index, "STOP"),
       startKubelet: () => machine.do("kubelet_signal", index, "CONT"),
+      stopKubeProxy: () => machine.do("proxy_signal", index, "STOP"),
+      startKubeProxy: () => machine.do("proxy_signal", index, "CONT"),
+      removeImage: (image) => machine.do("unload", index, image),
       disconnect: (from: Peer = "everything") =>
         from === "everything"
           ? machine.do("unplug", index)

@@ -295,6 +295,10 @@ on() {
 }
 # kubelet_signal NODE STOP|CONT: suspends or resumes only the kubelet.
 kubelet_signal() { pkill -"$2" -f "kubelet --config=$STATE/node$1/kubelet.json"; }
+# proxy_signal NODE STOP|CONT: suspends or resumes only kube-proxy.
+proxy_signal() { pkill -"$2" -f "kube-proxy --config=$STATE/node$1/proxy.json"; }
+# unload NODE IMAGE: removes an image's name.
+unload() { on "$1" ctr -n k8s.io images rm "$2"; }
 # load NODE TAR: imports images.
 load() { on "$1" ctr -n k8s.io images import "$2"; }
 

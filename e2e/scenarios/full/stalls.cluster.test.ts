@@ -122,7 +122,7 @@ scenario("the operator replaces one primary without a pod network, a person the 
     meta,
     "only the primary without the pod network",
     (client) => whileDisconnected(first.node, ["pods"], () => untilReplaced(client)),
-    GOAL,
+    { goalMs: 20_000, checksOutage: true },
   );
   await meta.untilStable(2);
   const second = await meta.primaryAndNode();

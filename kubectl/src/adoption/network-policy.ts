@@ -34,8 +34,11 @@ export function membersPolicies(
   const policyTypes = ["Ingress", "Egress"].filter(restricts);
   if (policyTypes.length === 0) return [];
 
+  // After a switchover, the old primary passes its clients to the new one's proxies.
+  const proxies = proxiedPorts(cluster.spec).map(({ proxyPort }) => ({ port: proxyPort }));
+  const betweenMembers = [{ port: PEER_PORT }, ...proxies];
   const ingress = [
-    { from: [{ podSelector: members }], ports: [{ port: PEER_PORT }] },
+    { from: [{ podSelector: members }], ports: betweenMembers },
     // The operator and Prometheus read the status there. Nothing can be changed through this port.
     { ports: [{ port: HTTP_PORT }] },
     ...proxyRules(policies, cluster),
@@ -43,7 +46,7 @@ export function membersPolicies(
   const endpointPort = Number(new URL(cluster.spec.bucket.endpoint ?? "https://default").port);
   const outside = new Set(endpointPort === 0 ? EGRESS_PORTS : [...EGRESS_PORTS, endpointPort]);
   const egress = [
-    { to: [{ podSelector: members }], ports: [{ port: PEER_PORT }] },
+    { to: [{ podSelector: members }], ports: betweenMembers },
     { ports: DNS_PORTS.flatMap((port) => [{ port }, { port, protocol: "UDP" }]) },
     { ports: [...outside].map((port) => ({ port })) },
   ];

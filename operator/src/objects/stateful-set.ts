@@ -20,6 +20,7 @@ import {
   PEER_PORT,
   SIDECAR_CONTAINER,
   type MetaMasterCluster,
+  type Spec,
 } from "../../../crds/src/index.ts";
 import { secondsOf } from "../base/duration.ts";
 import type { Manifest } from "../base/object.ts";
@@ -46,6 +47,7 @@ import { proxiedPorts, proxyLabels, stopHook } from "./reply-proxy.ts";
 import { supervisorSecurity } from "./security-context.ts";
 import { sidecarConfig } from "./sidecar-config.ts";
 import { schemeAnnotation, sidecarGet, tlsMounts, tlsVolumes } from "./sidecar-tls.ts";
+import { imageKeepers, withKeptImage, type ImageKeepers } from "./volumes/image-keepers.ts";
 import { inputCopies } from "./volumes/start-inputs.ts";
 import { memberStores } from "./stores/store-access.ts";
 import { syncMounts, syncVolumes, withSyncLibrary } from "./sync-library.ts";
@@ -163,6 +165,8 @@ export function podTemplate(cluster: MetaMasterCluster, config: TemplateConfig):
 function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec {
   const { spec } = cluster;
   const user = userPodSpec(spec);
+  const keepers = imageKeepers(spec, config.image, startupProbe(spec, "/v1/gate"));
+  const kept = (container: V1Container): V1Container => withKeptImage(container, keepers);
   return {
     ...user,
     affinity: affinityOf(cluster, user),
@@ -176,15 +180,18 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
     initContainers: [
       // The watchdog comes first so that it stops last: these containers stop in reverse order.
       watchdogContainer(spec, config.image, dataMount(cluster)),
-      sidecar(cluster, config),
+      sidecar(cluster, config, keepers),
+      ...keepers.containers,
       // With `gate: HoldStart`, the master waits for the startup probes of the user's sidecars.
-      ...(user.initContainers ?? []).map(withPromptStartup),
+      ...(user.initContainers ?? []).map(kept).map(withPromptStartup),
     ],
-    containers: user.containers.map((container) =>
-      container.name === spec.masterContainer
-        ? masterContainer(cluster, withPromptProbes(container))
-        : container,
-    ),
+    containers: user.containers
+      .map(kept)
+      .map((container) =>
+        container.name === spec.masterContainer
+          ? masterContainer(cluster, withPromptProbes(container))
+          : container,
+      ),
     volumes: [
       ...(user.volumes ?? []),
       ...sidecarVolumes(memberStores(spec)),
@@ -193,6 +200,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
       ...tlsVolumes(spec),
       ...syncVolumes(spec),
       ...inputCopies(spec).volumes,
+      ...keepers.volumes,
     ],
   };
 }
@@ -228,17 +236,24 @@ function masterContainer(cluster: MetaMasterCluster, container: V1Container): V1
   };
 }
 
-/** Builds the sidecar's container for a member's pod, as an init container that keeps running. */
-function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Container {
-  const { spec } = cluster;
-  // Kubernetes starts the master's container only after this probe has succeeded.
-  const startupProbe: V1Probe = {
-    httpGet: sidecarGet(spec, "/v1/gate"),
+/** Builds a probe that keeps Kubernetes from starting later containers until `path` succeeds. */
+function startupProbe(spec: Spec, path: string): V1Probe {
+  return {
+    httpGet: sidecarGet(spec, path),
     periodSeconds: 1,
     timeoutSeconds: GATE_TIMEOUT_S,
-    // With `gate: HoldStart`, it fails for as long as the member is a standby.
+    // With `gate: HoldStart`, the gate stays closed for as long as the member is a standby.
     failureThreshold: NEVER,
   };
+}
+
+/** Builds the sidecar's container for a member's pod, as an init container that keeps running. */
+function sidecar(
+  cluster: MetaMasterCluster,
+  { image }: TemplateConfig,
+  keepers: ImageKeepers,
+): V1Container {
+  const { spec } = cluster;
   return {
     ...metamasterContainer(spec, image),
     restartPolicy: "Always",
@@ -256,7 +271,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
         protocol: "TCP",
       })),
     ],
-    startupProbe,
+    startupProbe: startupProbe(spec, keepers.containers.length > 0 ? "/livez" : "/v1/gate"),
     livenessProbe: {
       httpGet: sidecarGet(spec, "/livez"),
       periodSeconds: 10,
@@ -272,6 +287,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
       ...syncMounts(spec),
       ...sidecarMounts(memberStores(spec)),
       ...inputCopies(spec).mounts,
+      ...keepers.mounts,
     ],
   };
 }

@@ -219,6 +219,7 @@ function failoverOf(raw: Fields): FailoverRecord | undefined {
     epoch,
     slot,
     atWallMs,
+    earlierMs: numberOf(raw["earlierMs"]),
     stopMs: numberOf(raw["stopMs"]),
     detectMs,
     leaseMs,

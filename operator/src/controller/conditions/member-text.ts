@@ -47,6 +47,8 @@ export function describeMember(member: Member): string {
 export function whyCannotTakeOver({ report }: Member): string {
   const steps: Readonly<Record<string, string>> = {
     MasterNotHeld: "its master's container has started",
+    ImageNotPulled: "its node has pulled the pod's images",
+    InputsOutdated: "it has a new pod, because a Secret or ConfigMap has changed",
     WatchdogUnavailable: "its watchdog has started",
     MasterLoading: "its master has loaded its state",
     LogUnread: "it has read the log to its end",

@@ -217,7 +217,9 @@ function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
   }
 
   const slices = primarySlices(cluster, state.slices);
-  const own = addressesOf(primary.pod);
+  // The old primary of a switchover stays in the Service until the new one is there.
+  const passing = state.members.filter(({ report }) => report?.isPassingClients === true);
+  const own = [primary, ...passing].flatMap(({ pod }) => addressesOf(pod));
   const wrongAddress = readyAddresses(slices).find((address) => !own.includes(address));
   if (wrongAddress !== undefined) return wrongEndpointOutage(state, primary, wrongAddress);
   if (!primary.serving) return noEndpointOutage(state, primary);

@@ -129,7 +129,15 @@ function advancedTimer(
   const last = before?.symptom === symptom && before.epoch === epoch ? before : undefined;
   const sinceMs = last?.sinceMs ?? nowMs;
   const addedMs = last?.sinceMs === undefined ? 0 : nowMs - last.seenMs;
-  return { symptom, epoch, sinceMs, seenMs: nowMs, totalMs: (last?.totalMs ?? 0) + addedMs };
+  const reportedMs = symptom === "Unreachable" ? silentMs(members) : 0;
+  const totalMs = Math.max((last?.totalMs ?? 0) + addedMs, reportedMs);
+  return { symptom, epoch, sinceMs, seenMs: nowMs, totalMs };
+}
+
+/** Returns for how long none of the standbys that report it has been able to reach the primary. */
+function silentMs(members: readonly Member[]): number {
+  const seconds = members.flatMap(({ report }) => report?.successor?.problem?.seconds ?? []);
+  return seconds.length === 0 ? 0 : 1000 * Math.min(...seconds);
 }
 
 /** Returns how long the symptom must last in total before the primary is replaced. */

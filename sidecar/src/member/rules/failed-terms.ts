@@ -36,11 +36,18 @@ export class FailedTerms {
   #readMs = -Infinity;
   #claimedMs = Infinity;
   #hasFailed = false;
+  #triesAfterRestart: boolean;
   /** This member is the target of the last release, so it may claim without a pause. */
   #isNamed = false;
 
   constructor(config: FailedTermsConfig) {
     this.#config = config;
+    this.#triesAfterRestart = config.triesAfterRestart;
+  }
+
+  /** Lets this process try once without a pause, because the cause of the failures may be gone. */
+  skipPause(): void {
+    this.#triesAfterRestart = true;
   }
 
   /** Returns the members whose master has failed, with the oldest failure first. */
@@ -142,10 +149,12 @@ export class FailedTerms {
    * fail in the same way. If they differ, the members take turns.
    */
   get #wholePauseMs(): number {
-    const { member, reservedMs, triesAfterRestart } = this.#config;
+    const { member, reservedMs } = this.#config;
     const index = this.#members.findIndex((each) => each.member === member);
     const own = this.#members[index];
-    if (own === undefined || this.#isNamed || (triesAfterRestart && !this.#hasFailed)) return 0;
+    if (own === undefined || this.#isNamed || (this.#triesAfterRestart && !this.#hasFailed)) {
+      return 0;
+    }
     const areAlike = this.#members.every((each) => isAlike(each, own));
     const turn = areAlike ? this.#members.length - 1 - index : index;
     return (Math.min(2 ** this.#repeats, PAUSES_MAX) + 2 * turn) * reservedMs;

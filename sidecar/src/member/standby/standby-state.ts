@@ -116,7 +116,8 @@ export class Standby {
       replicatedFiles: fileSet.files.size,
       steppedDown: memory.steppedDown,
       hasUndo: undos.waiting !== undefined,
-      masterError: memory.wrongDatabase ?? deps.master.ineligibleReason,
+      masterError:
+        memory.wrongDatabase ?? deps.master.ineligibleReason ?? deps.hooks?.findStartObstacle?.(),
       loadError: this.roleAware.loadError ?? this.#excludeError,
       diskError: disk.error,
       hasJoined: this.#hasJoined && !stale,

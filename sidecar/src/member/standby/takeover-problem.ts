@@ -29,6 +29,10 @@ export function watchTakeover(
     if (why === undefined || hasCode(why, "StandbyStarting", "LogUnread", "MasterLoading")) {
       return undefined;
     }
+    // So may a pull, and the wait for another standby's new pod.
+    if (hasCode(why, "ImageNotPulled", "InputsOutdated") && why.details?.["isExpected"] === true) {
+      return undefined;
+    }
     return why === facts.pause ? why : errorWithContext("This member can't become primary", why);
   });
 }

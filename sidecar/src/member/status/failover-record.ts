@@ -16,6 +16,8 @@ export interface FailoverRecord {
   /** The claim's slot. */
   readonly slot: number;
   readonly atWallMs: number;
+  /** From when clients were last served until the phases below: waits, and terms that failed. */
+  readonly earlierMs?: number | undefined;
   /** In a planned change, from the old primary's last announcement to its release. */
   readonly stopMs?: number | undefined;
   /** From the old primary's last sign of life until its absence was noticed. */
@@ -46,9 +48,12 @@ const kinds: Readonly<Record<Candidacy["reason"], FailoverRecord["kind"]>> = {
  * Measures how long each phase of one failover takes. A phase begins when the previous one ends.
  */
 export class FailoverTimer {
+  /** When the first phase that this member has seen itself began, monotonic. */
+  readonly startMs: number;
   readonly #clock: Clock;
   readonly #candidacy: Candidacy;
   #lastMs: number;
+  #earlierMs: number | undefined;
   #drainMs = 0;
   #claimMs = 0;
   #openMs: number | undefined;
@@ -60,6 +65,26 @@ export class FailoverTimer {
     this.#clock = clock;
     this.#candidacy = candidacy;
     this.#lastMs = clock.monotonicMs();
+    const { stopMs = 0, detectMs, leaseMs } = candidacy;
+    this.startMs = this.#lastMs - stopMs - detectMs - leaseMs;
+  }
+
+  /** Returns why this member was allowed to claim. */
+  get cause(): Candidacy["reason"] {
+    return this.#candidacy.reason;
+  }
+
+  /**
+   * Returns whether the old primary has handed over, and the Service doesn't select this member
+   * yet.
+   */
+  get isAwaitingService(): boolean {
+    return this.cause === "Released" && this.#inServiceAtMs === undefined;
+  }
+
+  /** Records that clients were last served at `sinceMs` (monotonic), if that is before `startMs`. */
+  recordOutageStart(sinceMs: number): void {
+    if (sinceMs < this.startMs) this.#earlierMs = this.startMs - sinceMs;
   }
 
   /**
@@ -104,6 +129,7 @@ export class FailoverTimer {
       cause: this.#candidacy.reason,
       ...who,
       atWallMs: this.#clock.wallMs(),
+      earlierMs: this.#earlierMs,
       stopMs: this.#candidacy.stopMs,
       detectMs: this.#candidacy.detectMs,
       leaseMs: this.#candidacy.leaseMs,

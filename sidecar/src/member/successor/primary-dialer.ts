@@ -17,14 +17,14 @@ const ATTEMPT_MAX = 4;
 const PAUSE_MAX = 20;
 /**
  * The longest pause after an attempt that cost no PUT request. It is short because the operator
- * acts once the problem has been reported for 15 s.
+ * replaces a primary that has been out of reach for 15 s.
  */
 const FREE_PAUSE_MS_MAX = 5000;
 /**
- * How long attempts must fail before that is reported, as a multiple of `failover.detection`. A
- * primary that has just died can't be reached either.
+ * How long the primary must be out of reach before that is reported, as a multiple of
+ * `failover.detection`. A primary that has just died can't be reached either.
  */
-const QUIET_MIN = 3;
+const QUIET_MIN = 2;
 /**
  * The timeout of an attempt to resume, and the pause after it, as fractions of
  * `failover.detection`. They are short, because the primary's master may be paused in the
@@ -32,6 +32,8 @@ const QUIET_MIN = 3;
  */
 const RESUME_ATTEMPT = 2 / 5;
 const RESUME_PAUSE = 1 / 25;
+
+const NO_ANSWER = "it doesn't answer";
 
 /** The primary of one epoch, and how this member introduces itself there. */
 export interface DialTarget {
@@ -63,10 +65,13 @@ export class PrimaryDialer {
   readonly #deps: PrimaryDialerDeps;
   readonly #scope = new Scope();
   readonly #forgotten = new Notify();
-  #isUnreachable = false;
+  /** Since when the primary has been out of reach: its last ping, or else the first attempt. */
+  #silentSinceMs: number | undefined;
+  #hasFailed = false;
+  #hasWarned = false;
   /** The last attempt has stored an object in the bucket. */
   #hasPut = false;
-  #cause = "";
+  #cause = NO_ANSWER;
   /** The `Hello` that was sent first on the current connection. */
   #hello: Hello | undefined;
   /**
@@ -91,11 +96,17 @@ export class PrimaryDialer {
   }
 
   /**
-   * Returns `PrimaryUnreachable` if attempts to connect have failed for a while, or else undefined.
+   * Returns `PrimaryUnreachable` if the primary has been out of reach for a while, or undefined.
    */
   get problem(): SuccessorProblem | undefined {
-    if (!this.#isUnreachable || this.current?.pingedMs !== undefined) return undefined;
-    return problem("PrimaryUnreachable", this.#cause);
+    const silentMs = this.#deps.clock.monotonicMs() - (this.#silentSinceMs ?? Infinity);
+    if (silentMs < QUIET_MIN * this.#config.detectionMs) return undefined;
+    // A first attempt that has reached the primary may only be waiting for the bucket.
+    const { current } = this;
+    if (current !== undefined && (current.pingedMs !== undefined || !this.#hasFailed)) {
+      return undefined;
+    }
+    return { ...problem("PrimaryUnreachable", this.#cause), seconds: Math.floor(silentMs / 1000) };
   }
 
   /**
@@ -103,6 +114,10 @@ export class PrimaryDialer {
    * background loop then connects again.
    */
   forget(): void {
+    const { pingedMs, silentSinceMs } = this.current ?? {};
+    if (pingedMs !== undefined) {
+      this.#silentSinceMs = silentSinceMs === undefined ? undefined : pingedMs;
+    }
     this.current?.leave();
     this.current?.end();
     this.current = undefined;
@@ -136,33 +151,32 @@ export class PrimaryDialer {
     const { clock, random, logger, isReady } = this.#deps;
     const { detectionMs } = this.#config;
     const backoff = new Backoff({ minMs: detectionMs / 5, maxMs: PAUSE_MAX * detectionMs }, random);
-    let failingSinceMs: number | undefined;
     const { resumed } = this.#target;
     if (resumed !== undefined) await this.#resumeEarlier(resumed, signal);
 
     while (!signal.aborted) {
       if (!isReady()) {
+        if (!this.#hasFailed) this.#silentSinceMs = undefined;
         await pause(clock, detectionMs / 5, signal);
         continue;
       }
 
-      const startMs = clock.monotonicMs();
+      this.#silentSinceMs ??= clock.monotonicMs();
       try {
         await this.#keepConnection(signal);
-        failingSinceMs = undefined;
-        this.#isUnreachable = false;
+        this.#hasFailed = false;
+        this.#hasWarned = false;
+        this.#cause = NO_ANSWER;
         backoff.reset();
         // A primary that keeps dismissing this member must not cause a PUT request for each ping.
         await pause(clock, detectionMs * RESUME_PAUSE, signal);
       } catch (error) {
         if (signal.aborted) return;
         this.#cause = messageOf(error);
-        failingSinceMs ??= startMs;
-        const isLasting = clock.monotonicMs() - failingSinceMs >= QUIET_MIN * detectionMs;
-        if (isLasting && !this.#isUnreachable) {
-          logger.warn({ err: error }, problem("PrimaryUnreachable", this.#cause).message);
-        }
-        this.#isUnreachable = isLasting;
+        this.#hasFailed = true;
+        const { message } = this.problem ?? {};
+        if (message !== undefined && !this.#hasWarned) logger.warn({ err: error }, message);
+        this.#hasWarned = message !== undefined;
         const maxMs = this.#hasPut ? Infinity : FREE_PAUSE_MS_MAX;
         await pause(clock, Math.min(backoff.nextMs(), maxMs), signal);
       }

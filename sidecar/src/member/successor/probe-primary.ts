@@ -1,9 +1,9 @@
 import type { Clock } from "../../base/clock.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { untilAborted } from "../../base/concurrency/scope.ts";
-import type { PeerNetwork } from "../../base/peer-network.ts";
+import type { PeerConnection, PeerNetwork } from "../../base/peer-network.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
-import { decodeMessage, encodeMessage } from "./peer-messages.ts";
+import { decodeMessage, encodeMessage, type PeerMessage } from "./peer-messages.ts";
 
 /** How long the primary may take to answer, as a fraction of `failover.detection`. */
 const ANSWER_OF_DETECTION = 2 / 5;
@@ -22,14 +22,12 @@ export async function probePrimary(
   if (peers === undefined || to === undefined || successor === undefined) return false;
 
   const ask = async (inner: AbortSignal): Promise<boolean> => {
-    const connection = await peers.connect(to, inner);
-    const answer = Promise.withResolvers<boolean>();
-    connection.receive({
-      message: (bytes) => answer.resolve(decodeMessage(bytes)?.type === "Ping"),
-      closed: () => answer.resolve(false),
-    });
-    connection.send(encodeMessage({ type: "Probe", epoch }));
-    return await untilAborted(answer.promise, inner).finally(() => connection.close());
+    const answer = await askPrimary(
+      await peers.connect(to, inner),
+      { type: "Probe", epoch },
+      inner,
+    );
+    return answer?.type === "Ping";
   };
 
   const ms = successor.detectionMs * ANSWER_OF_DETECTION;
@@ -39,4 +37,22 @@ export async function probePrimary(
     signal.throwIfAborted();
     return false;
   }
+}
+
+/**
+ * Sends one message on a new connection, and closes that after the first answer. Returns the
+ * answer, or undefined if the primary closes the connection. Rejects if `signal` aborts.
+ */
+export async function askPrimary(
+  connection: PeerConnection,
+  question: PeerMessage,
+  signal: AbortSignal,
+): Promise<PeerMessage | undefined> {
+  const answer = Promise.withResolvers<PeerMessage | undefined>();
+  connection.receive({
+    message: (bytes) => answer.resolve(decodeMessage(bytes)),
+    closed: () => answer.resolve(undefined),
+  });
+  connection.send(encodeMessage(question));
+  return await untilAborted(answer.promise, signal).finally(() => connection.close());
 }

@@ -2,7 +2,7 @@ import { timingSafeEqual } from "node:crypto";
 import type { Clock } from "../../base/clock.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { Mutex } from "../../base/concurrency/mutex.ts";
-import { pause } from "../../base/concurrency/scope.ts";
+import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
 import { FORMAT_VERSIONS, formatTooNew } from "../../base/format-versions.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -15,12 +15,15 @@ import {
   type Hello,
   type Ping,
   type PrimaryState,
+  type ProxyAddresses,
 } from "./peer-messages.ts";
 
 const PINGS_PER_DETECTION = 15;
 const CHECK_MS_MAX = 5000;
 /** The pause after a refused connection, because each check costs a request to the bucket. */
 const REFUSED_PAUSE_MS = 1000;
+/** How long an earlier primary may wait for `Serving` on one connection. */
+const AWAIT_SERVING_MS_MAX = 5000;
 
 export interface StandbyPoolConfig {
   /** The cluster's UID. */
@@ -47,6 +50,8 @@ export interface StandbyPoolDeps {
   readonly successor: () => ConnectedStandby | undefined;
   /** Returns whether a grant may let this primary lead without the bucket, now or later. */
   readonly mayLeadByGrant: () => boolean;
+  /** See `MemberHooks.untilClientsServed`. */
+  readonly untilClientsServed?: ((signal: AbortSignal) => Promise<ProxyAddresses>) | undefined;
   /** Called with each `Hello` that resumes nothing, before the check of the caller. */
   readonly onHello: (hello: Hello) => void;
   /** Called after each answer to a ping, each round of pings, and each closed connection. */
@@ -176,7 +181,8 @@ export class StandbyPool {
   /**
    * Handles the first message of a connection, and returns the standby at its other end. A `Hello`
    * for this cluster and epoch resumes the successor's connection, or queues the check that the
-   * caller is a member. Any other connection is closed, after the answer to a `Probe`.
+   * caller is a member. Any other connection is closed, after the answer to a `Probe` or an
+   * `AwaitServing`.
    */
   #handleFirstMessage(
     bytes: Uint8Array,
@@ -195,11 +201,27 @@ export class StandbyPool {
       return caller;
     }
 
+    if (message?.type === "AwaitServing" && message.epoch === epoch) {
+      void this.#reportServing(connection, signal);
+      return undefined;
+    }
+
     const isProbe = message?.type === "Probe" && message.epoch === epoch;
     if (isProbe && mayRenew() && mayLeadByGrant()) connection.send(encodeMessage(this.#ping));
     this.#reportVersion(versionOfHello(bytes));
     connection.close();
     return undefined;
+  }
+
+  /** Tells an earlier primary when the master serves, and closes the connection. Never rejects. */
+  async #reportServing(connection: PeerConnection, signal: AbortSignal): Promise<void> {
+    const { clock, untilClientsServed } = this.#deps;
+    const scope = new Scope(signal);
+    scope.abortAfter(clock, AWAIT_SERVING_MS_MAX, () => new Error("the caller has given up"));
+    const proxies = await untilClientsServed?.(scope.signal).catch(() => undefined);
+    scope.close();
+    if (proxies !== undefined) connection.send(encodeMessage({ type: "Serving", proxies }));
+    connection.close();
   }
 
   /**

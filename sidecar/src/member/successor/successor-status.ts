@@ -28,6 +28,8 @@ export const SUCCESSOR_PROBLEMS = {
 export interface SuccessorProblem {
   readonly reason: keyof typeof SUCCESSOR_PROBLEMS;
   readonly message: string;
+  /** With `PrimaryUnreachable`, for how long the primary has been out of reach. */
+  readonly seconds?: number | undefined;
 }
 
 /** Builds a problem with the standard message for `reason`, followed by `cause` if it is given. */

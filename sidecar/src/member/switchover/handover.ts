@@ -193,7 +193,7 @@ export async function stopMaster(
   const hungGraceMs = isHung ? FAILED_GRACE_MS : Infinity;
   const stopNow = new Scope(forceStop, term.signal, term.pauseSignal);
   try {
-    await deps.hooks?.masterStopping?.();
+    await deps.hooks?.masterStopping?.({ isFailure: failed !== undefined, isHung });
     status.masterExit = await deps.master.stop({
       graceMs: Math.min(config.stop.graceMs, handover.graceMsMax ?? Infinity, hungGraceMs),
       killWithinMs: config.killWithinMs,

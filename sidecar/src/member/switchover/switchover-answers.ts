@@ -7,7 +7,7 @@
  * claim.
  */
 import { errorCodes } from "../../base/error-codes.ts";
-import { codeOf, messageOf, MetaMasterError } from "../../base/errors.ts";
+import { codeOf, hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { ReadEntry } from "../../log/format/entry.ts";
 import type { Refusal } from "../../log/standby-answers.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
@@ -39,6 +39,7 @@ export interface AnswersDeps {
 }
 
 interface StandbyAnswersDeps extends AnswersDeps {
+  readonly deps: Pick<MemberDeps, "clock" | "logger" | "hooks">;
   readonly stop: AbortSignal;
   readonly disk: Pick<DiskCheck, "doubt">;
 }
@@ -135,6 +136,8 @@ export class HandoverAnswers {
     // This may be a copy of the cluster, whose members have the same names.
     if (this.#facts().electionError !== undefined) return;
 
+    const { deps, stop } = this.#context;
+    if (deps.hooks?.beforeAnswer !== undefined) await deps.hooks.beforeAnswer(stop);
     // A slow or nearly full disk is better than no primary, but not better than the present one.
     const doubt = isAnyStandby(to) ? this.#context.disk.doubt : undefined;
     await this.#send(last.header.slot, this.#whyNot ?? doubt);
@@ -242,7 +245,10 @@ export async function confirmAnswer(
   const refusal = refusals.find(({ member }) => member === target);
   if (refusal === undefined) return;
   const hint = "The master kept running. Try again, or choose another member.";
-  throw new MetaMasterError("SwitchoverRefused", refusalText(refusal), { hint });
+  throw new MetaMasterError("SwitchoverRefused", refusalText(refusal), {
+    hint,
+    details: { refusals: refusal.code },
+  });
 }
 
 /**
@@ -277,6 +283,12 @@ export async function waitForAnswer(
   });
 }
 
+/** Returns whether a switchover has failed because a standby must first replace its pod. */
+export function isRefusedForInputs(error: unknown): boolean {
+  if (!hasCode(error, "SwitchoverRefused")) return false;
+  return String(error.details?.["refusals"]).split(" ").includes("InputsOutdated");
+}
+
 /**
  * Builds the `SwitchoverRefused` error for a target that has refused or not answered. `present`
  * lists the standbys that have said yes.
@@ -286,17 +298,16 @@ function noSuchStandby(
   present: readonly string[],
   refusals: readonly Refusal[],
 ): MetaMasterError {
-  const why = refusals
-    .filter(({ member }) => isAnyStandby(to) || member === to)
-    .map((refusal) => ` ${refusalText(refusal)}`)
-    .join("");
+  const relevant = refusals.filter(({ member }) => isAnyStandby(to) || member === to);
+  const why = relevant.map((refusal) => ` ${refusalText(refusal)}`).join("");
+  const codes = relevant.map(({ code }) => code).join(" ");
 
   if (!isAnyStandby(to) && why !== "") {
     const others =
       present.length === 0 ? "" : ` These standbys could take over: ${present.join(", ")}.`;
     return new MetaMasterError("SwitchoverRefused", `${why.trim()}${others}`, {
       hint: `The master kept running. Try again when \`metamaster status\` on ${to} exits with 0.`,
-      details: { to, standbys: present.join(", ") },
+      details: { to, standbys: present.join(", "), refusals: codes },
     });
   }
 
@@ -306,6 +317,7 @@ function noSuchStandby(
       `No standby answers that it can take over.${why}`,
       {
         hint: "The master kept running. Start another member if there is none, and wait until its `metamaster status` says Standby and exits with 0.",
+        details: { refusals: codes },
       },
     );
   }

@@ -44,6 +44,7 @@ export function makeSuccession(
     isOfMember: (connection, signal) =>
       replication.standbyAnswers.takeProof(claim.slot, connection, signal),
     isProtected: () => deps.hooks?.protectsWrites?.() === true,
+    untilClientsServed: deps.hooks?.untilClientsServed,
     isBlocked: () => term.isBarrierSlow,
     onError: (error) => term.endIfAssertionFailed(error),
     giveWay: (reason) => term.lose(reason, writer.lastError),

@@ -400,7 +400,7 @@ export class MasterSupervisor {
     this.failure = undefined;
     this.#containerExit = undefined;
     onServing();
-    term.recordFailover();
+    term.takeover.complete();
   }
 
   /**
@@ -716,6 +716,7 @@ function reportReadOnly(
  * survived its start.
  */
 function reportPassedCheck(term: Term, checks: number, hasNoCheck: boolean): void {
+  term.service.recordPassedCheck();
   if (!hasNoCheck || checks > 1) term.reportServing(hasNoCheck ? "running" : "healthy");
 }
 

@@ -1,5 +1,6 @@
-import { copyFileSync, renameSync } from "node:fs";
+import { copyFileSync, existsSync, renameSync } from "node:fs";
 import { basename } from "node:path";
+import { KEEPER_DIRECTORY } from "../../../../api/src/image-keepers.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import {
@@ -160,6 +161,10 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
     shareWithMaster(syncDirectory, [SYNC_LIBRARY, HOLD_PROGRAM], "gate: HoldProcess");
   } else if (config.probes.some(({ port }) => port === undefined)) {
     shareWithMaster(syncDirectory, [HOLD_PROGRAM], "probes");
+  }
+
+  if (existsSync(KEEPER_DIRECTORY)) {
+    shareWithMaster(KEEPER_DIRECTORY, [HOLD_PROGRAM], "gate: HoldStart");
   }
 
   const { clock } = system;

@@ -76,6 +76,11 @@ export class MemberView implements ServedMember {
     return this.#state.isPaused;
   }
 
+  /** Returns the state of the clients' handover at the time of the last answer. */
+  get handover(): ServedMember["handover"] {
+    return this.#state.handover;
+  }
+
   /**
    * Returns the member's role as of the last answer, with a function that waits for a newer role.
    */

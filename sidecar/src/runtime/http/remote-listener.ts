@@ -153,8 +153,8 @@ export class RemoteListener {
 
   /** Returns the member's current state, which goes to the worker thread with every answer. */
   get #state(): MemberState {
-    const { board, primary, generation, isPaused, gate } = this.#deps.member;
-    return { role: board.state, primary, generation, isPaused, isGateOpen: gate?.isOpen };
+    const { board, primary, generation, isPaused, handover, gate } = this.#deps.member;
+    return { role: board.state, primary, generation, isPaused, handover, isGateOpen: gate?.isOpen };
   }
 
   /**

@@ -53,11 +53,8 @@ const GATE_SECONDS = 25;
  * timeout.
  */
 const PROBE_SECONDS = 600;
-/**
- * The time limit of the preStop hook. It can be short, because Kubernetes reports a deletion to the
- * sidecar and to the kubelet at the same time.
- */
-const PRE_STOP_SECONDS = 0.5;
+/** The time limit of the preStop hook, which may wait for a switchover. */
+const PRE_STOP_SECONDS = 30;
 const CHECKPOINT_SECONDS = 600;
 const RELEASE_SECONDS = 300;
 
@@ -373,10 +370,16 @@ function readyz({ member }: RouteCall): Answer {
 /**
  * Handles `GET /primary`, for load balancers: responds with 200 on a primary whose master can
  * write, and otherwise with 503. Patroni's endpoint has the same name.
+ *
+ * With `handover=true`, an old primary keeps responding with 200 while clients should still come to
+ * it. Then it responds with 404, at which HAProxy drains a server (`http-check disable-on-404`).
  */
-function primary({ member }: RouteCall): Answer {
+function primary({ member, query }: RouteCall): Answer {
   const { role: name } = member.board.state;
-  return json(canWrite(member) ? 200 : 503, { role: name, primary: member.primary?.member });
+  const handover = query.get("handover") === "true" ? member.handover : undefined;
+  const otherwise = handover === "Draining" ? 404 : 503;
+  const status = canWrite(member) || handover === "Accepting" ? 200 : otherwise;
+  return json(status, { role: name, primary: member.primary?.member });
 }
 
 /** Returns whether the member is a primary whose master may write and isn't paused. */

@@ -16,6 +16,11 @@ export interface ServedMember {
   readonly generation: Member["generation"];
   /** This primary doesn't lead at the moment, so its master is paused. */
   readonly isPaused: boolean;
+  /**
+   * Set while this member's proxies take clients for the next primary. With `Draining`, that one
+   * has served for a while, and load balancers should send new clients there.
+   */
+  readonly handover?: "Accepting" | "Draining" | undefined;
   /** Opens when the master's container may start. Undefined if the master is a child process. */
   readonly gate: Pick<Gate, "isOpen" | "untilOpen"> | undefined;
   /**

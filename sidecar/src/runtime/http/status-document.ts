@@ -39,6 +39,7 @@ interface RuntimeStatus extends Pick<
   | "oldestSnapshotWallMs"
   | "settings"
   | "serving"
+  | "isPassingClients"
   | "trialPut"
   | "hasHealthCheck"
   | "quarantines"
@@ -64,6 +65,7 @@ export function statusDocument(
     verification,
     acknowledgedWrites,
     serving,
+    isPassingClients,
     trialPut,
     quarantines,
     requests,
@@ -115,6 +117,7 @@ export function statusDocument(
     handedOverEpoch: status.handedOverEpoch,
     failedCanary: status.failedRollout,
     serving,
+    isPassingClients,
     trialPut,
     quarantines,
     requests,

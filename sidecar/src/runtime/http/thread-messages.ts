@@ -26,6 +26,7 @@ export interface MemberState {
   readonly primary: ServedMember["primary"];
   readonly generation: ServedMember["generation"];
   readonly isPaused: boolean;
+  readonly handover: ServedMember["handover"];
   /** Whether the master's container may start. Undefined if the master is a child process. */
   readonly isGateOpen: boolean | undefined;
 }

@@ -5,9 +5,11 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import {
   KEY_FILE_PREFIX,
   LIVE_FILE,
+  OUTDATED_ANNOTATION,
   REFRESH_ANNOTATION,
   REFRESH_FILE,
 } from "../../../../api/src/start-inputs.ts";
+import { ROLE_LABEL } from "../../../../api/src/labels.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { testProblems } from "../../base/testing/test-problems.ts";
@@ -15,11 +17,7 @@ import { RoleBoard } from "../../member/role-board.ts";
 import { watchDeletedInputs } from "./deleted-inputs.ts";
 import { StartInputs } from "./start-inputs.ts";
 import { podView, type PodView } from "../pod/own-pod.ts";
-import {
-  confirmStartInputs,
-  replaceOutdatedStandby,
-  type OutdatedPodDeps,
-} from "./outdated-pod.ts";
+import { OutdatedPod, type OutdatedPodDeps } from "./outdated-pod.ts";
 
 let directory: string;
 let clock: ManualClock;
@@ -37,20 +35,35 @@ function writeCopy(files: Readonly<Record<string, string>>, object = "secret.s")
   for (const [name, text] of Object.entries(files)) writeFileSync(`${folder}/${name}`, text);
 }
 
+function standby(): RoleBoard {
+  const roles = new RoleBoard(clock);
+  roles.enter("Standby", "following");
+  return roles;
+}
+
+function podOf(name: string, role: string | undefined, more: Partial<PodView> = {}): PodView {
+  return { ...podView({}), name, labels: { [ROLE_LABEL]: role }, masterReady: true, ...more };
+}
+
 /** Starts a sidecar. When it asks for an update, the kubelet delivers `secret`, if that is given. */
 function sidecar(secret?: Readonly<Record<string, string>>): OutdatedPodDeps {
   return {
     inputs: new StartInputs(`${directory}/inputs`, `${directory}/record`),
     pod: {
       patch: async ({ annotations }) => {
-        const files = { ...secret, [REFRESH_FILE]: annotations?.[REFRESH_ANNOTATION] ?? "" };
-        if (secret !== undefined) clock.after(300, () => writeCopy(files));
+        const value = annotations?.[REFRESH_ANNOTATION];
+        if (secret === undefined || typeof value !== "string") return;
+        clock.after(300, () => writeCopy({ ...secret, [REFRESH_FILE]: value }));
       },
       delete: async () => void deletions++,
       clusterPods: async () => others,
       isOnCordonedNode: async () => isCordoned,
     },
-    member: { holdsBacklog: () => holdsBacklog },
+    name: "meta-1",
+    member: { holdsBacklog: () => holdsBacklog, isPrimaryMissing: false, hasFailedTerms: false },
+    roles: standby(),
+    watch: { view: undefined },
+    recordChange: () => undefined,
     clock,
     logger: silent,
     problems: testProblems(),
@@ -91,7 +104,7 @@ test.each<[string, Record<string, string> | undefined, boolean]>([
   "at a takeover, the master starts or else the pod is replaced: %s",
   async (_, secret, starts) => {
     let hasStarted = false;
-    confirmStartInputs(sidecar(secret), over.signal).then(
+    new OutdatedPod(sidecar(secret)).confirm(false, over.signal).then(
       () => (hasStarted = true),
       () => undefined,
     );
@@ -104,7 +117,7 @@ test("an outdated standby keeps its pod while its node is cordoned", async () =>
   const roles = new RoleBoard(clock);
   roles.enter("Standby", "following");
   isCordoned = true;
-  void replaceOutdatedStandby({ ...sidecar(), roles, isRoleAware: false }, over.signal);
+  void new OutdatedPod({ ...sidecar(), roles }).run(over.signal);
   writeCopy({ password: "second" });
   await pass(6000);
   expect(deletions).toBe(0);
@@ -119,7 +132,7 @@ test("an outdated standby keeps its pod while it holds a backlog, and reports th
   roles.enter("Standby", "following");
   holdsBacklog = true;
   const deps = sidecar();
-  void replaceOutdatedStandby({ ...deps, roles, isRoleAware: false }, over.signal);
+  void new OutdatedPod({ ...deps, roles }).run(over.signal);
   writeCopy({ password: "second" });
   await pass(20_000);
   expect(deletions).toBe(0);
@@ -140,7 +153,10 @@ test("a takeover on a cordoned node restarts the master's container instead of t
   isCordoned = true;
   let kills = 0;
   const hold = { killHeld: () => void kills++ };
-  const confirmed = confirmStartInputs({ ...sidecar({ password: "second" }), hold }, over.signal);
+  const confirmed = new OutdatedPod({ ...sidecar({ password: "second" }), hold }).confirm(
+    false,
+    over.signal,
+  );
   await pass(1000);
   await confirmed;
   expect([kills, deletions]).toEqual([1, 0]);
@@ -149,7 +165,7 @@ test("a takeover on a cordoned node restarts the master's container instead of t
 test("a master whose container starts only at the takeover waits for its volumes' update", async () => {
   writeCopy({ [REFRESH_FILE]: "" });
   let isConfirmed = false;
-  void confirmStartInputs(sidecar({}), over.signal).then(() => (isConfirmed = true));
+  void new OutdatedPod(sidecar({})).confirm(false, over.signal).then(() => (isConfirmed = true));
   await pass(200);
   expect(isConfirmed).toBe(false);
   await pass(500);
@@ -170,8 +186,8 @@ test.each<[string, Record<string, string>, string[], number]>([
   const roles = new RoleBoard(clock);
   roles.enter("Standby", "following");
   for (const name of gone) writeCopy({}, name);
-  void replaceOutdatedStandby({ ...deps, roles, isRoleAware: false }, over.signal);
-  confirmStartInputs(deps, over.signal).catch(() => undefined);
+  void new OutdatedPod({ ...deps, roles }).run(over.signal);
+  new OutdatedPod(deps).confirm(false, over.signal).catch(() => undefined);
   await pass(6000);
   expect(deletions).toBe(expected);
 });
@@ -198,21 +214,66 @@ test("a restarted sidecar still knows what the containers have read", () => {
   expect(sidecar().inputs.changed()).toEqual(["secret.s"]);
 });
 
-test("an outdated pod stays while it is primary, and while another hot standby restarts", async () => {
+test("an outdated pod stays while it is primary", async () => {
   const roles = new RoleBoard(clock);
   roles.enter("Primary", "serving");
-  void replaceOutdatedStandby({ ...sidecar(), roles, isRoleAware: true }, over.signal);
+  void new OutdatedPod({ ...sidecar(), roles }).run(over.signal);
   writeCopy({ password: "second" });
-  await pass(6000);
-
-  others = [podView({})];
-  roles.enter("Standby", "handed over");
   await pass(6000);
   expect(deletions).toBe(0);
 
-  others = [];
+  roles.enter("Standby", "handed over");
   await pass(6000);
   expect(deletions).toBe(1);
+});
+
+const outdated = { annotations: { [OUTDATED_ANNOTATION]: "true" } };
+
+test.each([
+  ["is up to date", podOf("meta-0", "standby"), true],
+  ["is outdated, and comes first", podOf("meta-0", "standby", outdated), false],
+  ["is outdated, and comes later", podOf("meta-2", "standby", outdated), true],
+  ["is being deleted", podOf("meta-2", "standby", { isTerminating: true }), false],
+  ["doesn't follow the log yet", podOf("meta-2", undefined), false],
+  ["has no master's container yet", podOf("meta-2", "standby", { masterReady: false }), false],
+])("an outdated standby takes its turn beside one that %s", async (_, other, goesAtOnce) => {
+  others = [podOf("meta-3", "primary"), other];
+  const pod = new OutdatedPod(sidecar());
+  void pod.run(over.signal);
+  writeCopy({ password: "second" });
+  await pass(6000);
+  expect(deletions).toBe(goesAtOnce ? 1 : 0);
+  expect(pod.obstacle).toMatchObject({ code: "InputsOutdated" });
+
+  // The other pod may never start.
+  await pass(120_000);
+  expect(deletions).toBe(1);
+});
+
+test("without a primary, a standby looks for a correction, and waits for no other one", async () => {
+  others = [podOf("meta-3", "primary"), podOf("meta-0", undefined)];
+  const deps = sidecar({ password: "corrected" });
+  let changes = 0;
+  const member = { ...deps.member, isPrimaryMissing: true, hasFailedTerms: true };
+  void new OutdatedPod({ ...deps, member, recordChange: () => changes++ }).run(over.signal);
+  await pass(1000);
+  expect([deletions, changes]).toEqual([1, 1]);
+});
+
+test("a standby finds a change that the kubelet has not delivered yet before it answers", async () => {
+  const pod = new OutdatedPod(sidecar({ password: "second" }));
+  expect(pod.obstacle).toBeUndefined();
+  await Promise.all([pod.update(over.signal), pass(1000)]);
+  expect(pod.obstacle).toMatchObject({ code: "InputsOutdated" });
+});
+
+test("a takeover restarts only the master's container if the pod has no other one", async () => {
+  let kills = 0;
+  const hold = { killHeld: () => void kills++ };
+  const watch = { view: podOf("meta-1", "standby", { isMasterAlone: true }) };
+  const pod = new OutdatedPod({ ...sidecar({ password: "second" }), hold, watch });
+  await Promise.all([pod.confirm(false, over.signal), pass(1000)]);
+  expect([kills, deletions]).toEqual([1, 0]);
 });
 
 test.each<[string, Record<string, string>, Record<string, string>, string[]]>([

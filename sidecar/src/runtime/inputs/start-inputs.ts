@@ -74,11 +74,14 @@ export class StartInputs {
     return names.every((name) => name.startsWith(KUBELET_PREFIX) || MARKERS.has(name));
   }
 
-  /** Returns whether the kubelet has updated all folders since the pod got this annotation value. */
+  /**
+   * Returns whether the kubelet has updated all folders since the pod got this annotation value,
+   * which is a time in ISO format. A later value counts too.
+   */
   isRefreshed(value: string): boolean {
     return [...this.#first.keys()].every((folder) =>
       this.#filesOf(folder).some(
-        ([name, bytes]) => name === REFRESH_FILE && bytes.toString() === value,
+        ([name, bytes]) => name === REFRESH_FILE && bytes.toString() >= value,
       ),
     );
   }

@@ -123,7 +123,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
   #takeoverEpoch: number | undefined;
   readonly #failoverSeconds = this.#addGauge(
     "last_failover_seconds",
-    "Duration of each phase of this member's last takeover",
+    "Duration of each phase of this member's last takeover, from when clients were last served",
     ["part"],
   );
   readonly #quarantines = this.#addCounter(

@@ -9,10 +9,13 @@ import type { TaskDeps } from "../../base/concurrency/run-task.ts";
 import { hasCode, messageOf, messageWithHint } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Member } from "../../member/member.ts";
+import { isRefusedForInputs } from "../../member/switchover/switchover-answers.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
 import type { PodWatch } from "./pod-watch.ts";
 
 const REASON_LENGTH_MAX = 500;
+/** The target of a switchover must replace its pod first. */
+const LATER = Symbol("later");
 
 interface SwitchoverDeps {
   readonly member: Member;
@@ -32,7 +35,8 @@ export function requestedPrimary({ annotations }: PodView): string | undefined {
  * Carries out the switchover to `to` that the pod's annotation requests. On success, returns true
  * and removes the annotation, unless the pod is replaced anyway. It also counts as success if this
  * member stops during the switchover. If `to` is not a standby or the switchover fails, returns
- * false and replaces the annotation with one that gives the reason.
+ * false and replaces the annotation with one that gives the reason. It gives none if `to` only has
+ * to replace its pod first, so that the operator asks again as soon as that is done.
  */
 export async function handleSwitchoverRequest(
   deps: SwitchoverDeps,
@@ -51,7 +55,7 @@ export async function handleSwitchoverRequest(
     return true;
   }
 
-  const reason = refused.slice(0, REASON_LENGTH_MAX);
+  const reason = refused === LATER ? null : refused.slice(0, REASON_LENGTH_MAX);
   await pod.patch(
     { annotations: { [SWITCHOVER_ANNOTATION]: null, [REFUSED_ANNOTATION]: reason } },
     signal,
@@ -90,7 +94,7 @@ async function switchOver(
   { member, logger }: SwitchoverDeps,
   to: string,
   signal: AbortSignal,
-): Promise<string | undefined> {
+): Promise<string | typeof LATER | undefined> {
   try {
     logger.info({ to }, `Switching over to ${to}, as this pod's annotation requests`);
     // No timeout is needed, because the new primary gives up a start that makes no progress.
@@ -101,6 +105,7 @@ async function switchOver(
     // With `HoldStart`, this pod is deleted before the new master serves. The operator sees the
     // result.
     if (hasCode(error, "MemberStopped")) return undefined;
+    if (isRefusedForInputs(error)) return LATER;
     logger.warn({ err: error, to }, `The switchover to ${to} failed: ${messageOf(error)}`);
     return messageWithHint(error);
   }

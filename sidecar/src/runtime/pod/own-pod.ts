@@ -1,3 +1,4 @@
+import { KEEPER_PREFIX } from "../../../../api/src/image-keepers.ts";
 import { MASTER_ANNOTATION } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -35,6 +36,12 @@ export interface PodView {
   readonly sidecarsRestarted: boolean;
   /** The sidecar or the watchdog was restarted, for example with the node. */
   readonly anySidecarRestarted: boolean;
+  /** Which image the kubelet has failed to pull, and why. */
+  readonly pullFailure?: string | undefined;
+  /** A keeper (api/src/image-keepers.ts) doesn't run, so the node may lack its image. */
+  readonly lacksImage?: boolean;
+  /** The user's template has no container but the master's. */
+  readonly isMasterAlone?: boolean;
   /** The master's container. Undefined if no annotation of the pod says which one that is. */
   readonly master?: MasterView | undefined;
 }
@@ -265,8 +272,58 @@ export function podView(pod: unknown): PodView {
     sidecarsRestarted: SIDECAR_CONTAINERS.every((name) => hasRestarted(pod, name)),
     anySidecarRestarted: SIDECAR_CONTAINERS.some((name) => hasRestarted(pod, name)),
     backOff: backingOff === undefined ? undefined : exitOf(lastTerminationOf(backingOff)),
+    ...imageFacts(pod),
     master: typeof master === "string" ? masterView(pod, master) : undefined,
   };
+}
+
+/** The reasons for which a container waits after a failed pull. */
+const PULL_FAILURES: ReadonlySet<unknown> = new Set([
+  "ErrImagePull",
+  "ImagePullBackOff",
+  "ErrImageNeverPull",
+  "InvalidImageName",
+  "RegistryUnavailable",
+]);
+
+/** Extracts from a pod object which containers it has, and whether their images are there. */
+function imageFacts(pod: unknown): Pick<PodView, "pullFailure" | "lacksImage" | "isMasterAlone"> {
+  const listed = (part: string, ...lists: string[]): unknown[] =>
+    lists.flatMap((list) => itemsOf(field(pod, part, list)));
+  const names = listed("spec", "initContainers", "containers").map(nameOf);
+  const statuses = listed("status", "initContainerStatuses", "containerStatuses");
+
+  const failed = statuses.find((each) =>
+    PULL_FAILURES.has(field(each, "state", "waiting", "reason")),
+  );
+  const why =
+    field(failed, "state", "waiting", "message") ?? field(failed, "state", "waiting", "reason");
+  const running = statuses
+    .filter((each) => field(each, "state", "running") !== undefined)
+    .map(nameOf);
+  const keepers = names.filter((name) => name.startsWith(KEEPER_PREFIX));
+  return {
+    pullFailure:
+      failed === undefined
+        ? undefined
+        : `the image ${String(field(failed, "image"))} can't be pulled: ${String(why)}`,
+    lacksImage: keepers.some((name) => !running.includes(name)),
+    isMasterAlone: names.filter((name) => !SIDECAR_CONTAINERS.includes(name)).length === 1,
+  };
+}
+
+function nameOf(container: unknown): string {
+  return String(field(container, "name"));
+}
+
+/** Returns `ImageNotPulled` if the pod's containers could not start at once, or else undefined. */
+export function imageObstacle(view: PodView | undefined): Error | undefined {
+  if (view?.lacksImage !== true) return undefined;
+  const { pullFailure } = view;
+  const why = pullFailure ?? "the kubelet is still pulling an image";
+  return new MetaMasterError("ImageNotPulled", `Its pod can't start yet, because ${why}.`, {
+    details: { isExpected: pullFailure === undefined },
+  });
 }
 
 /**

@@ -269,6 +269,10 @@ async function watchPod(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<
   for await (const view of watch.views(signal)) {
     const isPrimary = member.roles.state.role === "Primary";
     member.setContainerBackOff(view.backOff);
+    // The kubelet retries a pull only after growing pauses, and another member may have the image.
+    if (gateType === "HoldStart" && view.pullFailure !== undefined && !view.masterStarted) {
+      member.failTerm({ cause: "StartFailed", reason: view.pullFailure });
+    }
     if (view.backOff !== undefined && gateType !== "RoleAware" && isPrimary && !isDatabaseOpen()) {
       const message =
         "The master's container is in CrashLoopBackOff, replacing its pod so that another member can lead";

@@ -20,7 +20,8 @@ const CONFLICT_MS_MAX = 60_000;
 /**
  * How long the pod outlasts its serving label. Until kube-proxy has caught up, it still sends new
  * connections here. While the pod exists they are refused at once. Afterwards nothing answers, and
- * Linux keeps trying the same address for over two minutes.
+ * Linux keeps trying the same address for over two minutes. The time is short because the next pod
+ * may be needed as primary. If another member takes over, `ClientHandover` waits longer.
  */
 const UNROUTING_MS = 3000;
 
@@ -46,6 +47,8 @@ interface RoleLabelDeps extends TaskDeps {
   readonly checkLeads: () => void;
   /** Called when the pod has got the label by which the Service selects it. */
   readonly onServing: () => void;
+  /** Has a state while the proxies take clients for the next primary, and says when that changes. */
+  readonly clients?: { readonly state: string | undefined; readonly changed: Notify };
   readonly pod: Pick<OwnPod, "get" | "patch">;
   readonly watch: Pick<PodWatch, "changed" | "view">;
 }
@@ -63,6 +66,7 @@ export async function keepRoleLabel(deps: RoleLabelDeps, signal: AbortSignal): P
   const unsubscribe = roles.onRole(() => changed.notify());
   const over = new AbortController();
   void forwardChanges(watch, changed, over.signal);
+  if (deps.clients !== undefined) void forwardChanges(deps.clients, changed, over.signal);
   try {
     const { applied, servedUntilMs } = await reconcileLabels(deps, changed, signal);
     if (!labelsMatch(NO_LABELS, applied)) await removeLabels(deps);
@@ -74,9 +78,9 @@ export async function keepRoleLabel(deps: RoleLabelDeps, signal: AbortSignal): P
   }
 }
 
-/** Notifies `to` of each change of the watched pod, until `signal` aborts. */
+/** Notifies `to` of each change of the first argument, until `signal` aborts. */
 async function forwardChanges(
-  { changed: from }: RoleLabelDeps["watch"],
+  { changed: from }: { readonly changed: Notify },
   to: Notify,
   signal: AbortSignal,
 ): Promise<void> {
@@ -88,10 +92,15 @@ async function forwardChanges(
 
 /**
  * Returns the role and serving labels that the pod should have. Only a ready primary is serving.
+ *
+ * While this member `isHandingOver`, the serving label is left as it is, because a Service without
+ * endpoints refuses clients. The next primary removes it once its own pod has it.
  */
-function labelsFor(role: Role, view: PodView | undefined): Labels {
+function labelsFor(role: Role, view: PodView | undefined, isHandingOver: boolean): Labels {
+  const labels = { [ROLE_LABEL]: roleLabels[role] ?? null };
+  if (isHandingOver) return labels;
   const isServing = role === "Primary" && view?.masterReady === true;
-  return { [ROLE_LABEL]: roleLabels[role] ?? null, [SERVING_LABEL]: isServing ? "true" : null };
+  return { ...labels, [SERVING_LABEL]: isServing ? "true" : null };
 }
 
 /**
@@ -133,7 +142,11 @@ async function reconcileLabels(
     const { view } = read?.since === watch.changed.count ? read : watch;
     // Restore the cluster's label too. Without it, a primary would keep the Lease while neither the
     // Service nor the operator sees its pod.
-    const wanted: Labels = { ...labelsFor(role, view), [CLUSTER_LABEL]: deps.cluster };
+    const isHandingOver = deps.clients?.state !== undefined;
+    const wanted: Labels = {
+      ...labelsFor(role, view, isHandingOver),
+      [CLUSTER_LABEL]: deps.cluster,
+    };
     const isApplied = labelsMatch(wanted, applied);
     const showsOtherLabels =
       view !== undefined && view !== before && !labelsMatch(wanted, view.labels);
@@ -145,9 +158,10 @@ async function reconcileLabels(
       applied = undefined;
       before = view;
       await setLabels(deps, wanted, signal);
-      applied = wanted;
+      // A serving label that was left alone may still be there.
+      applied = { [SERVING_LABEL]: "left", ...wanted };
       appliedMs = clock.monotonicMs();
-      const isServing = wanted[SERVING_LABEL] !== null;
+      const isServing = wanted[SERVING_LABEL] === "true";
       servedUntilMs = isServing ? Infinity : Math.min(servedUntilMs, appliedMs);
       if (isServing) deps.onServing();
     } else if (showsOtherLabels) {

@@ -23,7 +23,7 @@ import { approximateDuration, approximateSize } from "../../runtime/config/units
 import { exitCodes } from "./exit-codes.ts";
 import { requestsRows, sumRequests, type ClusterRequests } from "./requests-text.ts";
 import { successorLagText } from "./successor-text.ts";
-import { TAKEOVER_PHASES } from "../../../../api/src/takeover.ts";
+import { downtimeMs, phasesOf, TAKEOVER_PHASES } from "../../../../api/src/takeover.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -457,7 +457,11 @@ function takeoverRows({ lastFailover: failover, role }: Fields): Row[] {
     return typeof ms === "number" ? [`${text} ${Math.round(ms)} ms`] : [];
   });
   const label = role === "Primary" ? "" : "when this member last became primary, in ";
-  return [["takeover", `${label}epoch ${fieldText(failover["epoch"])}: ${phases.join(", ")}`]];
+  const outage = `no client was served for ${(downtimeMs(phasesOf(failover)) / 1000).toFixed(1)} s`;
+  const rows: Row[] = [
+    ["takeover", `${label}epoch ${fieldText(failover["epoch"])}: ${phases.join(", ")}`],
+  ];
+  return failover["cause"] === "EmptyHistory" ? rows : [...rows, ["", outage]];
 }
 
 /** Builds a row about the last undo, if there was one. */

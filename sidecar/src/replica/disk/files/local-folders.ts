@@ -11,6 +11,8 @@ export class LocalFolders {
   readonly ownFiles: string;
   /** The uid of the cluster that was initialized for this directory. */
   readonly founder: string;
+  /** This file exists if the member has replaced its pod for new start inputs (change-mark.ts). */
+  readonly inputsChanged: string;
   /** Socket of the process that uses the directory (`InstanceLock`). */
   readonly alive: string;
   /** Downloaded tables by digest. Kept over a restart, so that nothing is downloaded twice. */
@@ -45,6 +47,7 @@ export class LocalFolders {
     this.covered = `${this.root}/covered`;
     this.ownFiles = `${this.root}/own-files`;
     this.founder = `${this.root}/founder`;
+    this.inputsChanged = `${this.root}/inputs-changed`;
     this.alive = `${this.root}/alive`;
     this.incoming = `${this.root}/incoming`;
     this.staging = `${this.root}/staging`;

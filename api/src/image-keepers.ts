@@ -1,0 +1,8 @@
+// With `gate: HoldStart`, the kubelet would pull the pod's images only at a takeover. So the pod has
+// an idle container for each of them, a _keeper_. It makes the kubelet pull the image when the pod
+// starts, and keeps the kubelet's garbage collector from removing it.
+
+/** The names of the keepers begin like this. */
+export const KEEPER_PREFIX = "metamaster-image-";
+/** The directory into which the sidecar copies the program that the keepers run. */
+export const KEEPER_DIRECTORY = "/run/metamaster-images";
