@@ -323,6 +323,7 @@ export const publicFiles = {
     "rules/stopwatch",
     "standby/accept-loss",
     "status/failover-record",
+    "switchover/switchover-answers",
     "term/barrier",
   ],
   "sidecar/src/runtime": [

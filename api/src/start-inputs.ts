@@ -11,6 +11,8 @@ import { GROUP } from "./group.ts";
 export const INPUTS_DIRECTORY = "/run/metamaster-inputs";
 /** On a pod: the sidecar sets a new value to make the kubelet update the pod's volumes. */
 export const REFRESH_ANNOTATION = `${GROUP}/refresh-inputs`;
+/** How long a deleted primary keeps serving while its standbys replace their pods. */
+export const PRE_STOP_SWITCHOVER_SECONDS = 25;
 /** On a standby's pod: its start inputs have changed, and it waits for its turn to be replaced. */
 export const OUTDATED_ANNOTATION = `${GROUP}/inputs-outdated`;
 /** The file in each folder that has the value of `REFRESH_ANNOTATION` as of the last update. */

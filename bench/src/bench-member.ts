@@ -181,7 +181,11 @@ export class BenchMember {
     return this.#post("barrier");
   }
 
-  async #post(operation: "checkpoint" | "barrier"): Promise<void> {
+  switchover(): Promise<void> {
+    return this.#post("switchover");
+  }
+
+  async #post(operation: "checkpoint" | "barrier" | "switchover"): Promise<void> {
     const signal = AbortSignal.timeout(1_200_000);
     const file = readFileSync(join(this.directory, "data/.metamaster/http.json"), "utf8");
     const { token } = JSON.parse(file) as { readonly token: string };

@@ -21,7 +21,7 @@ import { changedRows, distantChanges } from "./change-stream.ts";
 import { checkpoint } from "./checkpoint.ts";
 import { compaction } from "./compaction.ts";
 import { collection } from "./collection.ts";
-import { DISTANT_MS, nearAndDistant } from "./distant-store.ts";
+import { DISTANT_MS, nearAndDistant, withLatePuts } from "./distant-store.ts";
 import { durability } from "./durability.ts";
 import { failover } from "./failover.ts";
 import { floor } from "./floor.ts";
@@ -29,6 +29,7 @@ import { history } from "./history.ts";
 import { hotStandby, lossInCheckpoint } from "./hot-standby.ts";
 import { journal } from "./journal.ts";
 import { badDays } from "./kvrocks/bad-days.ts";
+import { handover } from "./kvrocks/handover.ts";
 import { largeManifest, manyTables } from "./large-manifest.ts";
 import { operatorMemory } from "./operator-memory.ts";
 import { promotion } from "./promotion.ts";
@@ -208,6 +209,14 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
         values.quick
           ? { rounds: 1, roundMs: 300, losses: 1 }
           : { rounds: 5, roundMs: 1500, losses: 30 },
+      ),
+    ),
+  handover: () =>
+    withMinio(async (createBucket) =>
+      withLatePuts(
+        await createBucket(),
+        () => DISTANT_MS,
+        (bucket) => handover(root, bucket, values.quick ? 1 : 20),
       ),
     ),
   badDays: () =>

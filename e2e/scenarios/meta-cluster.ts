@@ -108,6 +108,7 @@ interface MemberStatus {
     readonly since: string;
   }[];
   readonly successor?: { readonly member?: string; readonly isInOtherZone?: boolean };
+  readonly isPassingClients?: boolean;
   readonly ship?: { readonly durableLagSeconds: number };
   readonly settings?: Readonly<Record<string, unknown>>;
 }

@@ -236,6 +236,13 @@ async function movePrimary(meta: MetaCluster, node: ClusterNode): Promise<void> 
   await eventually(`${target} is primary`, isThere);
   await meta.untilStable(MEMBERS);
   await meta.apply();
+  // The clients of the standby must not reach the primary through it.
+  await eventually("the old primary passes no more clients on", async () => {
+    const all = await Promise.all(
+      [...(await meta.pods()).keys()].map((pod) => meta.memberStatus(pod)),
+    );
+    return all.every(({ isPassingClients }) => isPassingClients !== true);
+  });
 }
 
 async function loadServerImages(): Promise<void> {

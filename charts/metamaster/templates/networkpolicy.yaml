@@ -49,8 +49,7 @@ spec:
         {{- end }}
       ports:
         - port: 8400
-    # Standbys connect to the primary, so that one can be its successor. After a switchover, the old
-    # primary passes its clients to the new one's proxies.
+    # Standbys connect to the primary, so that one can be its successor.
     - from:
         - podSelector:
             matchExpressions:
@@ -58,8 +57,6 @@ spec:
                 operator: Exists
       ports:
         - port: 8399
-        - port: 8402
-          endPort: 8411
     {{- if not (kindIs "slice" $clientsFrom) }}
     {{- fail "networkPolicy.clientsFrom is required, because the members' NetworkPolicy blocks all other clients of your masters. List those clients as in a NetworkPolicy's `from`, or set it to [] if your own NetworkPolicies admit them." }}
     {{- end }}

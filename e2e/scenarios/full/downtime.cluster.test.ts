@@ -38,10 +38,14 @@ async function switchOver(user: Adoption): Promise<void> {
     await user.shell("kubectl metamaster switchover kvrocks");
     const endpoints = "-l kubernetes.io/service-name=kvrocks-primary";
     const ready = "{.items[*].endpoints[?(@.conditions.ready==true)].targetRef.name}";
-    const { stdout } = await user.shell(
-      `kubectl get endpointslices ${endpoints} -o=jsonpath='${ready}'`,
+    const endpointsOf = async (): Promise<string> =>
+      (await user.shell(`kubectl get endpointslices ${endpoints} -o=jsonpath='${ready}'`)).stdout;
+    const primary = await user.field("mmc/kvrocks", ".status.primary");
+    expect((await endpointsOf()).split(" ")).toContain(primary);
+    await eventually(
+      "the old pod has left the Service",
+      async () => (await endpointsOf()) === primary,
     );
-    expect(stdout).toBe(await user.field("mmc/kvrocks", ".status.primary"));
   });
   const phases = JSON.parse(await user.field("mmc/kvrocks", ".status.lastFailover.milliseconds"));
   await recordMeasurement(`${user.namespace}: pooled client`, { ...pause, phases });

@@ -33,7 +33,7 @@ async function start(options: MetaClusterOptions): Promise<void> {
   await meta.untilStable(options.replicas ?? 3);
 }
 
-/** Runs `body` beside a patient client with a new connection for each row, which must see no error. */
+/** Runs `body` beside a patient client, which connects for each row and must see no error. */
 function withoutErrors(
   name: string,
   body: (client: ServiceClient) => Promise<void>,
@@ -108,13 +108,11 @@ scenario("with HoldStart, a kube-proxy that is 10 s late costs no client a reque
 scenario("a standby whose node lacks the image is no target, and says why", async () => {
   await start({ masterImage: NEXT_MASTER_IMAGE, spec: { gate: "HoldStart" } });
   const primary = await meta.primary();
-  const [[name, { node }]] = [...(await meta.pods())].filter(([each]) => each !== primary) as [
-    [string, { node: string }],
-  ];
+  const [name, { node }] = [...(await meta.pods())].find(([each]) => each !== primary)!;
   await nodeNamed(cluster, node).removeImage(NEXT_MASTER_IMAGE);
   await cluster.kubectl(["delete", "pod", name]);
   await eventually("the status says why", async () =>
-    /image .*kv-master.* can't be pulled/.test((await plugin.run("status", meta.name)).out),
+    /ErrImageNeverPull[^]*kv-master/.test((await plugin.run("status", meta.name)).out),
   );
   expect(await meta.memberStatus(name)).toMatchObject({ ineligibleReason: "ImageNotPulled" });
 

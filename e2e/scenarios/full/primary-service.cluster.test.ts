@@ -16,12 +16,12 @@ const UNREADY = "/tmp/unready";
 const GOAL_MS = 1000;
 /**
  * Begins a connection every 50 ms, so that a lost one delays no other. Prints when the last failed
- * one began.
+ * one began, or 0 if none has failed in 20 s.
  */
 const PROBE = `
 let [lastMs, good] = [0, 0];
 const begin = () => {
-  if (lastMs > 0 && good > 100) { console.log(lastMs); process.exit(); }
+  if (good > (lastMs > 0 ? 100 : 400)) { console.log(lastMs); process.exit(); }
   const atMs = Date.now();
   const socket = require("node:net").connect(${MASTER_PORT}, process.argv[1]);
   const end = (isOpen) => { [lastMs, good] = isOpen ? [lastMs, good + 1] : [Math.max(lastMs, atMs), 0]; socket.destroy(); };
@@ -82,7 +82,7 @@ async function measureSwitch(of: MetaCluster, name: string, fault: Fault): Promi
     expect((await of.labelledPrimaries()).map((each) => each.name)).toEqual([primary]);
     const { roleHistory } = await of.memberStatus(primary);
     const readyMs = Date.parse(roleHistory.findLast(({ role }) => role === "Primary")?.since ?? "");
-    const ms = Number(lastFailed) - readyMs;
+    const ms = Math.max(0, Number(lastFailed) - readyMs);
     await recordMeasurement(`Service: ${name}`, { goalMs: GOAL_MS, ms, load: loadavg()[0] });
   };
   await whileServing(of, name, (client) => withDeadWebhook(() => body(client)), options);

@@ -4,6 +4,7 @@ import type {
   V1PersistentVolumeClaim,
   V1Pod,
 } from "@kubernetes/client-node";
+import { KEEPER_PREFIX } from "../../../api/src/image-keepers.ts";
 import { NEW_VOLUME_ANNOTATION, ROLE_LABEL } from "../../../api/src/labels.ts";
 import { HTTP_PORT, SIDECAR_CONTAINER, WATCHDOG_CONTAINER } from "../../../crds/src/index.ts";
 import { nameOf } from "../base/object.ts";
@@ -134,7 +135,9 @@ export function lastOutOfMemory(pod: V1Pod): OutOfMemory | undefined {
 /** Says where in the spec the memory limit of this container is set. */
 function memoryLimitFieldOf(container: string): string {
   if (container === SIDECAR_CONTAINER) return "spec.sidecar.resources.limits.memory";
-  if (container === WATCHDOG_CONTAINER) return "spec.sidecar.watchdogResources.limits.memory";
+  if (container === WATCHDOG_CONTAINER || container.startsWith(KEEPER_PREFIX)) {
+    return "spec.sidecar.watchdogResources.limits.memory";
+  }
   return "its memory limit in spec.template";
 }
 

@@ -1,4 +1,5 @@
 import type { V1Container, V1PodSpec } from "@kubernetes/client-node";
+import { KEEPER_PREFIX } from "../../../api/src/image-keepers.ts";
 import { SIDECAR_CONTAINER, WATCHDOG_CONTAINER } from "../../../crds/src/index.ts";
 import { parseQuantity } from "../base/quantity.ts";
 import { allContainers } from "./user-pod.ts";
@@ -105,6 +106,8 @@ function amount({ resources }: V1Container, kind: "limits" | "requests", name: s
 /** Says where in the spec a container's request or limit for a resource is set. */
 function fieldOf({ name }: V1Container, kind: string, resource = ""): string {
   if (name === SIDECAR_CONTAINER) return `spec.sidecar.resources.${kind}.${resource}`;
-  if (name === WATCHDOG_CONTAINER) return `spec.sidecar.watchdogResources.${kind}.${resource}`;
+  if (name === WATCHDOG_CONTAINER || name.startsWith(KEEPER_PREFIX)) {
+    return `spec.sidecar.watchdogResources.${kind}.${resource}`;
+  }
   return `resources.${kind}.${resource} of container ${name} in spec.template`;
 }

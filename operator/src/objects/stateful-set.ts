@@ -13,6 +13,7 @@ import {
   MASTER_ANNOTATION,
   RESTARTED_ANNOTATION,
 } from "../../../api/src/labels.ts";
+import { PRE_STOP_SWITCHOVER_SECONDS } from "../../../api/src/start-inputs.ts";
 import {
   dataVolume,
   HTTP_PORT,
@@ -166,6 +167,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
   const { spec } = cluster;
   const user = userPodSpec(spec);
   const keepers = imageKeepers(spec, config.image, startupProbe(spec, "/v1/gate"));
+  const switchesOverFirst = spec.durability === "OnReply" && inputCopies(spec).volumes.length > 0;
   const kept = (container: V1Container): V1Container => withKeptImage(container, keepers);
   return {
     ...user,
@@ -176,6 +178,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
     terminationGracePeriodSeconds:
       Math.ceil(secondsOf(spec.stop.grace)) +
       Math.ceil(secondsOf(spec.stop.shipTimeout)) +
+      (switchesOverFirst ? PRE_STOP_SWITCHOVER_SECONDS : 0) +
       GRACE_MARGIN_S,
     initContainers: [
       // The watchdog comes first so that it stops last: these containers stop in reverse order.

@@ -63,6 +63,7 @@ static struct tcp_info tcp_info_of(int file) {
  */
 static int has_given_up(int file) {
   const struct tcp_info info = tcp_info_of(file);
+  if (info.tcpi_state == TCP_CLOSE) return 1;
   return info.tcpi_state == TCP_CLOSE_WAIT &&
          info.tcpi_last_data_recv >= info.tcpi_last_ack_recv + GIVEN_UP_MS;
 }

@@ -60,6 +60,8 @@ const PROOF = "_";
  */
 const TRIAL_BYTES = 2048;
 const TAIL = `${PROOF}tail.`;
+/** Begins the keys of the marks of an outage, which outlast a handover (outage-marks.ts). */
+export const OUTAGE_PREFIX = `${standbyFolder(0)}${PROOF}outage.`;
 const REFUSAL = /^_no\.(\w+)\.(.+)$/;
 const ANSWER_KEY = /^\d{20}\/[^/]+$/;
 
@@ -174,7 +176,9 @@ export class BucketStandbyAnswers implements StandbyAnswers {
    */
   async clearBefore(slot: number, signal: AbortSignal): Promise<void> {
     for (const key of await this.#keys(signal)) {
-      if (key < standbyFolder(slot)) await this.#bucket.delete(key, { signal });
+      if (key < standbyFolder(slot) && !key.startsWith(OUTAGE_PREFIX)) {
+        await this.#bucket.delete(key, { signal });
+      }
     }
   }
 

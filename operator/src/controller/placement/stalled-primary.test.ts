@@ -350,3 +350,14 @@ test.each<[string, Member[], "True" | "Unknown", number]>([
     expect(run([[30, members]], { operatorNode })).toHaveLength(isShared ? switchovers : 0);
   }
 });
+
+test.each([
+  [10, "6"],
+  [3600, "16"],
+])(
+  "if the standby has not reached a silent primary for %i s, it is replaced after %s s",
+  (seconds, at) => {
+    const successor = { problem: { ...cantConnect.successor.problem, seconds } };
+    expect(run([[30, [silent(), standby({ successor })]]])).toEqual([`${at} Switchover meta-1`]);
+  },
+);

@@ -35,6 +35,8 @@ import { bestTarget } from "../switchover.ts";
  * bucket, the primary's next request finishes within this time.
  */
 const WAIT_SECONDS_MIN = 15;
+/** The standbys report a silent primary after 10 s, and the operator reads that soon afterwards. */
+const FRESH_SILENCE_SECONDS = 25;
 const TRIAL_EVERY_MS = 3000;
 
 /**
@@ -129,15 +131,22 @@ function advancedTimer(
   const last = before?.symptom === symptom && before.epoch === epoch ? before : undefined;
   const sinceMs = last?.sinceMs ?? nowMs;
   const addedMs = last?.sinceMs === undefined ? 0 : nowMs - last.seenMs;
-  const reportedMs = symptom === "Unreachable" ? silentMs(members) : 0;
-  const totalMs = Math.max((last?.totalMs ?? 0) + addedMs, reportedMs);
+  const totalMs = last === undefined ? earlierMs(symptom, members) : last.totalMs + addedMs;
   return { symptom, epoch, sinceMs, seenMs: nowMs, totalMs };
 }
 
-/** Returns for how long none of the standbys that report it has been able to reach the primary. */
-function silentMs(members: readonly Member[]): number {
-  const seconds = members.flatMap(({ report }) => report?.successor?.problem?.seconds ?? []);
-  return seconds.length === 0 ? 0 : 1000 * Math.min(...seconds);
+/**
+ * Returns for how long a symptom that the operator sees for the first time has lasted already.
+ *
+ * That is known if the primary is silent to the operator too, and the standbys have only just lost
+ * it. A standby's long silence may have had another cause, such as its own network or a firewall.
+ */
+function earlierMs(symptom: StallTimer["symptom"], members: readonly Member[]): number {
+  if (symptom !== "Unreachable" || presumedPrimary(members)?.report !== undefined) return 0;
+  const seconds = Math.min(
+    ...members.flatMap(({ report }) => report?.successor?.problem?.seconds ?? []),
+  );
+  return seconds <= FRESH_SILENCE_SECONDS ? 1000 * seconds : 0;
 }
 
 /** Returns how long the symptom must last in total before the primary is replaced. */

@@ -2,7 +2,7 @@ import type { V1Container, V1Probe, V1Volume, V1VolumeMount } from "@kubernetes/
 import { KEEPER_DIRECTORY, KEEPER_PREFIX } from "../../../../api/src/image-keepers.ts";
 import type { Spec } from "../../../../crds/src/index.ts";
 import { sidecarSecurity } from "../security-context.ts";
-import { allContainers, userPodSpec } from "../user-pod.ts";
+import { masterContainerOf, userPodSpec } from "../user-pod.ts";
 
 const VOLUME = "metamaster-images";
 const RESOURCES = { requests: { cpu: "1m", memory: "8Mi" }, limits: { memory: "32Mi" } };
@@ -16,8 +16,8 @@ export interface ImageKeepers {
 }
 
 /**
- * Builds a keeper for each image of the user's containers. The last one gets the probe `gate`,
- * which holds those containers back, so the sidecar runs even if a pull fails.
+ * Builds a keeper for each image that the master's start needs. The last one gets the probe `gate`,
+ * which holds the user's containers back, so the sidecar runs even if a pull fails.
  *
  * Builds none unless `gate` is `HoldStart`, or if the sidecar has another image than
  * `defaultImage`, which may be of a version without the keepers' program.
@@ -28,7 +28,7 @@ export function imageKeepers(spec: Spec, defaultImage: string, gate: V1Probe): I
   }
 
   const mount = { name: VOLUME, mountPath: KEEPER_DIRECTORY };
-  const byImage = [...Map.groupBy(allContainers(userPodSpec(spec)), ({ image = "" }) => image)];
+  const byImage = [...Map.groupBy(neededContainers(spec), ({ image = "" }) => image)];
   const containers = byImage.map(([image, users], index): V1Container => {
     const policies = users.map(({ imagePullPolicy }) => imagePullPolicy);
     const imagePullPolicy = policies.find((each) => each === "Always") ?? policies[0];
@@ -50,6 +50,13 @@ export function imageKeepers(spec: Spec, defaultImage: string, gate: V1Probe): I
 
 /** Returns a copy of a user's container that doesn't ask the registry, because a keeper has. */
 export function withKeptImage(container: V1Container, { containers }: ImageKeepers): V1Container {
-  if (containers.length === 0 || container.imagePullPolicy === "Never") return container;
+  const isKept = containers.some(({ image }) => image === container.image);
+  if (!isKept || container.imagePullPolicy === "Never") return container;
   return { ...container, imagePullPolicy: "IfNotPresent" };
+}
+
+/** Returns the containers without which the master can't start. It doesn't need an exporter. */
+function neededContainers(spec: Spec): V1Container[] {
+  const master = masterContainerOf(spec);
+  return [...(userPodSpec(spec).initContainers ?? []), ...(master === undefined ? [] : [master])];
 }

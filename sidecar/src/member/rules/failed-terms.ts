@@ -55,6 +55,11 @@ export class FailedTerms {
     return this.#members;
   }
 
+  /** Returns whether a master has failed, and no later term has outlasted the time for a start. */
+  areRecent(nowMs: number): boolean {
+    return this.#members.length > 0 && nowMs - this.#claimedMs <= this.#config.startMsMax;
+  }
+
   /** Returns whether the master of `member` has failed, and no master has run well since. */
   includes(member: string): boolean {
     return this.#members.some((each) => each.member === member);

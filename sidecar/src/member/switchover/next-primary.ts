@@ -26,6 +26,7 @@ const STOPPING_CLAIM_MS = 3000;
 /** A member whose master serves after a handover. */
 export interface NextPrimary {
   readonly member: string;
+  readonly epoch: number;
   /** Where it listens for other members, as `host:port`. */
   readonly peerAddress: string;
   readonly proxies: ProxyAddresses;
@@ -56,8 +57,8 @@ interface Sequel {
  * Waits until another member serves after the entry at `position`, and returns it. It follows
  * failed terms to the next one, and waits for as long as a master is starting.
  *
- * Returns undefined if `signal` aborts, if the log stays quiet for two leases, or if the new
- * primary can't be asked. Never rejects.
+ * Returns undefined if `signal` aborts, if nothing happens for two leases, or if the new primary
+ * can't be asked. Never rejects.
  */
 export async function findNextPrimary(
   context: NextPrimaryDeps,
@@ -77,20 +78,22 @@ export async function findNextPrimary(
   while (!signal.aborted && !isHopeless(context, sequel)) {
     const entry = await readNext(context, sequel, signal);
     const { writer, settings, epoch = 0 } = sequel.claim ?? {};
-    if (writer !== undefined && writer.member !== context.config.member) {
-      // A log that continues shows that the primary is alive, although it can't be asked.
-      const isDeaf = entry !== undefined && clock.monotonicMs() - sequel.reachedMs > STEP_MS;
-      if (settings?.peer === undefined || isDeaf) {
-        const message = `Can't pass clients to ${writer.member}, because it doesn't answer at its peer.address`;
-        logger.warn({ to: writer.member }, message);
-        return undefined;
+    if (writer?.member === context.config.member) {
+      sequel.reachedMs = clock.monotonicMs();
+    } else if (writer !== undefined) {
+      const peer = settings?.peer;
+      const answer = peer === undefined ? "Declined" : await ask(context, peer, epoch, signal);
+      if (typeof answer !== "string") {
+        return { member: writer.member, epoch, peerAddress: peer?.address ?? "", proxies: answer };
       }
 
-      const answer = await ask(context, settings.peer, epoch, signal);
-      if (answer === "Starting") {
-        sequel.reachedMs = clock.monotonicMs();
-      } else if (answer !== "Unreachable") {
-        return { member: writer.member, peerAddress: settings.peer.address, proxies: answer };
+      if (answer === "Starting") sequel.reachedMs = clock.monotonicMs();
+      // A member that can't be reached may be lost, unless the log shows that it is alive.
+      const isAlive = answer === "Declined" || entry !== undefined;
+      if (isAlive && clock.monotonicMs() - sequel.reachedMs > STEP_MS) {
+        const message = `Can't pass clients to ${writer.member}. Check its peer.address and its version`;
+        logger.warn({ to: writer.member }, message);
+        return undefined;
       }
     }
 
@@ -103,7 +106,9 @@ export async function findNextPrimary(
 
 /** Returns whether no other member is likely to serve soon. */
 function isHopeless({ config, deps, isStopping }: NextPrimaryDeps, sequel: Sequel): boolean {
-  const quietMs = deps.clock.monotonicMs() - sequel.readMs;
+  const quietMs = deps.clock.monotonicMs() - Math.max(sequel.readMs, sequel.reachedMs);
+  const isOwnClaim = sequel.claim?.writer.member === config.member;
+  if (isOwnClaim && isStopping()) return true;
   if (!isStopping() || sequel.claim !== undefined) return quietMs > 2 * config.leaseMs;
   return sequel.isRecalled || quietMs > STOPPING_CLAIM_MS;
 }
@@ -144,7 +149,7 @@ async function ask(
   to: PeerEndpoint,
   epoch: number,
   signal: AbortSignal,
-): Promise<ProxyAddresses | "Starting" | "Unreachable"> {
+): Promise<ProxyAddresses | "Starting" | "Declined" | "Unreachable"> {
   let isConnected = false;
   try {
     const answer = await withDeadline(
@@ -155,7 +160,7 @@ async function ask(
         return connection && (await askPrimary(connection, { type: "AwaitServing", epoch }, inner));
       },
     );
-    return answer?.type === "Serving" ? answer.proxies : "Unreachable";
+    return answer?.type === "Serving" ? answer.proxies : "Declined";
   } catch (error) {
     return isConnected && hasCode(error, "DeadlineExceeded") ? "Starting" : "Unreachable";
   }

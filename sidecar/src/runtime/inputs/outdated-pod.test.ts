@@ -42,7 +42,14 @@ function standby(): RoleBoard {
 }
 
 function podOf(name: string, role: string | undefined, more: Partial<PodView> = {}): PodView {
-  return { ...podView({}), name, labels: { [ROLE_LABEL]: role }, masterReady: true, ...more };
+  return {
+    ...podView({}),
+    changedWallMs: clock.wallMs(),
+    name,
+    labels: { [ROLE_LABEL]: role },
+    masterReady: true,
+    ...more,
+  };
 }
 
 /** Starts a sidecar. When it asks for an update, the kubelet delivers `secret`, if that is given. */
@@ -229,15 +236,16 @@ test("an outdated pod stays while it is primary", async () => {
 
 const outdated = { annotations: { [OUTDATED_ANNOTATION]: "true" } };
 
-test.each([
-  ["is up to date", podOf("meta-0", "standby"), true],
-  ["is outdated, and comes first", podOf("meta-0", "standby", outdated), false],
-  ["is outdated, and comes later", podOf("meta-2", "standby", outdated), true],
-  ["is being deleted", podOf("meta-2", "standby", { isTerminating: true }), false],
-  ["doesn't follow the log yet", podOf("meta-2", undefined), false],
-  ["has no master's container yet", podOf("meta-2", "standby", { masterReady: false }), false],
-])("an outdated standby takes its turn beside one that %s", async (_, other, goesAtOnce) => {
-  others = [podOf("meta-3", "primary"), other];
+test.each<[string, string, Partial<PodView>, boolean]>([
+  ["is up to date", "meta-0", {}, true],
+  ["is outdated, and comes first", "meta-0", outdated, false],
+  ["is outdated, and comes later", "meta-2", outdated, true],
+  ["is being deleted", "meta-2", { isTerminating: true }, false],
+  ["doesn't follow the log yet", "meta-2", { labels: {} }, false],
+  ["has no master's container yet", "meta-2", { masterReady: false }, false],
+  ["has long been stuck", "meta-2", { isTerminating: true, changedWallMs: -Infinity }, true],
+])("an outdated standby takes its turn beside one that %s", async (_, name, state, goesAtOnce) => {
+  others = [podOf("meta-3", "primary"), podOf(name, "standby", state)];
   const pod = new OutdatedPod(sidecar());
   void pod.run(over.signal);
   writeCopy({ password: "second" });

@@ -20,8 +20,9 @@ const REFRESH_MS_MAX = 3000;
 const REFRESH_CHECK_MS = 20;
 /** For this long after an update, the same switchover needs no other one. */
 const FRESH_MS = 3000;
-/** How long an outdated standby waits for the new pod of another one, which may never start. */
+/** How long an outdated standby waits for its turn in all, and for one other pod to restart. */
 const TURN_MS_MAX = 120_000;
+const RESTART_MS_MAX = 60_000;
 
 export interface OutdatedPodDeps extends TaskDeps {
   /** This member's name. */
@@ -166,11 +167,13 @@ export class OutdatedPod {
 
     const others = (await pod.clusterPods(signal)).filter((each) => each.name !== name);
     if (!others.some((each) => isPrimary(each) && !each.isTerminating)) return true;
+    // A pod that has been stuck for long, for example on a dead node, is not worth waiting for.
+    const isRestarting = (other: PodView): boolean =>
+      (other.isTerminating || other.labels[ROLE_LABEL] === undefined || !other.masterReady) &&
+      clock.wallMs() - (other.changedWallMs ?? 0) < RESTART_MS_MAX;
     const goesFirst = (other: PodView): boolean =>
-      other.isTerminating ||
-      other.labels[ROLE_LABEL] === undefined ||
-      !other.masterReady ||
-      (OUTDATED_ANNOTATION in other.annotations && other.name < name);
+      isRestarting(other) ||
+      (OUTDATED_ANNOTATION in other.annotations && other.name < name && !other.isTerminating);
     return !others.some((each) => !isPrimary(each) && goesFirst(each));
   }
 

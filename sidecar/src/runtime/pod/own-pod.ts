@@ -36,6 +36,8 @@ export interface PodView {
   readonly sidecarsRestarted: boolean;
   /** The sidecar or the watchdog was restarted, for example with the node. */
   readonly anySidecarRestarted: boolean;
+  /** When the pod was deleted, or else when it was created. */
+  readonly changedWallMs?: number;
   /** Which image the kubelet has failed to pull, and why. */
   readonly pullFailure?: string | undefined;
   /** A keeper (api/src/image-keepers.ts) doesn't run, so the node may lack its image. */
@@ -272,7 +274,8 @@ export function podView(pod: unknown): PodView {
     sidecarsRestarted: SIDECAR_CONTAINERS.every((name) => hasRestarted(pod, name)),
     anySidecarRestarted: SIDECAR_CONTAINERS.some((name) => hasRestarted(pod, name)),
     backOff: backingOff === undefined ? undefined : exitOf(lastTerminationOf(backingOff)),
-    ...imageFacts(pod),
+    ...imageFacts(pod, masters),
+    changedWallMs: changedWallMsOf(field(pod, "metadata")),
     master: typeof master === "string" ? masterView(pod, master) : undefined,
   };
 }
@@ -286,12 +289,18 @@ const PULL_FAILURES: ReadonlySet<unknown> = new Set([
   "RegistryUnavailable",
 ]);
 
-/** Extracts from a pod object which containers it has, and whether their images are there. */
-function imageFacts(pod: unknown): Pick<PodView, "pullFailure" | "lacksImage" | "isMasterAlone"> {
+/**
+ * Extracts from a pod object which containers it has, and whether the images for the master's start
+ * are there. `masters` has the status of the master's container.
+ */
+function imageFacts(
+  pod: unknown,
+  masters: readonly unknown[],
+): Pick<PodView, "pullFailure" | "lacksImage" | "isMasterAlone"> {
   const listed = (part: string, ...lists: string[]): unknown[] =>
     lists.flatMap((list) => itemsOf(field(pod, part, list)));
   const names = listed("spec", "initContainers", "containers").map(nameOf);
-  const statuses = listed("status", "initContainerStatuses", "containerStatuses");
+  const statuses = [...listed("status", "initContainerStatuses"), ...masters];
 
   const failed = statuses.find((each) =>
     PULL_FAILURES.has(field(each, "state", "waiting", "reason")),
@@ -310,6 +319,13 @@ function imageFacts(pod: unknown): Pick<PodView, "pullFailure" | "lacksImage" | 
     lacksImage: keepers.some((name) => !running.includes(name)),
     isMasterAlone: names.filter((name) => !SIDECAR_CONTAINERS.includes(name)).length === 1,
   };
+}
+
+function changedWallMsOf(metadata: unknown): number {
+  // A pod's `deletionTimestamp` is the end of its grace period.
+  const graceMs = 1000 * Number(field(metadata, "deletionGracePeriodSeconds") ?? 0);
+  const deletedMs = Date.parse(String(field(metadata, "deletionTimestamp"))) - graceMs;
+  return deletedMs || Date.parse(String(field(metadata, "creationTimestamp")));
 }
 
 function nameOf(container: unknown): string {

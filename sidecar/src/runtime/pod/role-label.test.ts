@@ -26,7 +26,8 @@ class SeenPod {
   /** A patch is seen as it is made. */
   async patch({ labels = {} }: MetadataPatch): Promise<void> {
     this.patched.push(labels[ROLE_LABEL]);
-    this.show(labels[ROLE_LABEL] ?? null, labels[SERVING_LABEL]);
+    const serving = { ...this.view?.labels, ...labels }[SERVING_LABEL];
+    this.show(labels[ROLE_LABEL] ?? null, serving as string | null);
   }
 
   show(role: string | null, serving: string | null = null): void {
@@ -41,6 +42,7 @@ let pod: SeenPod;
 let roles: RoleBoard;
 let over: AbortController;
 let keeping: Promise<void>;
+let clients: { state: string | undefined; readonly changed: Notify };
 let hasReleased: boolean;
 let problems: Problems;
 
@@ -54,6 +56,7 @@ beforeEach(async () => {
   roles = new RoleBoard(clock);
   over = new AbortController();
   hasReleased = false;
+  clients = { state: undefined, changed: new Notify() };
   problems = testProblems();
   keeping = keepRoleLabel(
     {
@@ -61,6 +64,7 @@ beforeEach(async () => {
       roles,
       checkLeads,
       onServing: () => undefined,
+      clients,
       pod,
       watch: pod,
       clock,
@@ -220,4 +224,28 @@ test.each([
   await settle();
   await pass(5000);
   expect((await endMs) - sinceMs).toBe(waitMs);
+});
+
+test.each([
+  ["until the handover ends", "true"],
+  ["unless the next primary removes it", null],
+])("an old primary that takes clients keeps its serving label %s", async (_, label) => {
+  pod.isReady = true;
+  pod.show(null);
+  roles.enter("Primary", "serving");
+  await settle();
+
+  clients.state = "Accepting";
+  pod.isReady = false;
+  roles.enter("Standby", "handed over");
+  await settle();
+  expect(pod.view?.labels).toMatchObject({ [ROLE_LABEL]: "standby", [SERVING_LABEL]: "true" });
+  pod.show("standby", label);
+  await pass(5000);
+  expect(pod.view?.labels[SERVING_LABEL]).toBe(label);
+
+  clients.state = undefined;
+  clients.changed.notify();
+  await settle();
+  expect(pod.view?.labels[SERVING_LABEL]).toBeNull();
 });

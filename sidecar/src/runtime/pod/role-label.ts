@@ -147,6 +147,9 @@ async function reconcileLabels(
       ...labelsFor(role, view, isHandingOver),
       [CLUSTER_LABEL]: deps.cluster,
     };
+    if (isHandingOver && view !== undefined && !(SERVING_LABEL in view.labels)) {
+      servedUntilMs = Math.min(servedUntilMs, clock.monotonicMs());
+    }
     const isApplied = labelsMatch(wanted, applied);
     const showsOtherLabels =
       view !== undefined && view !== before && !labelsMatch(wanted, view.labels);
@@ -162,7 +165,7 @@ async function reconcileLabels(
       applied = { [SERVING_LABEL]: "left", ...wanted };
       appliedMs = clock.monotonicMs();
       const isServing = wanted[SERVING_LABEL] === "true";
-      servedUntilMs = isServing ? Infinity : Math.min(servedUntilMs, appliedMs);
+      if (!isHandingOver) servedUntilMs = isServing ? Infinity : Math.min(servedUntilMs, appliedMs);
       if (isServing) deps.onServing();
     } else if (showsOtherLabels) {
       await sleepOrNotified(clock, conflictMs - sinceMs, { notify: changed, since }, signal);

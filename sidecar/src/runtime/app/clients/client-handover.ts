@@ -17,7 +17,7 @@ import type { Logger } from "../../../base/logger.ts";
 import type { MasterStop } from "../../../member/member-deps.ts";
 import type { Member } from "../../../member/member.ts";
 import type { NextPrimary } from "../../../member/switchover/next-primary.ts";
-import { formatAddress } from "../../config/address.ts";
+import { formatAddress, type Address } from "../../config/address.ts";
 import type { ReplyProxy } from "../../durability/reply-proxy.ts";
 import type { ServedMember } from "../../http/served-member.ts";
 import { counterpartOf, testPath } from "./pass-target.ts";
@@ -37,6 +37,7 @@ const NO_ARRIVALS_MS = 2000;
 const STOPPING_WAIT_MS = 20_000;
 const CONNECT_MS_MAX = 3000;
 const CHECK_MS = 100;
+const RECHECK_MS = 2000;
 
 type Proxy = Pick<
   ReplyProxy,
@@ -46,7 +47,10 @@ type Proxy = Pick<
 export interface ClientHandoverDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly member: Pick<Member, "roles" | "hasStandby" | "findNextPrimary" | "forceStopSignal">;
+  readonly member: Pick<
+    Member,
+    "roles" | "status" | "hasStandby" | "findNextPrimary" | "forceStopSignal"
+  >;
   readonly proxies: readonly Proxy[];
   readonly isInPod: boolean;
 }
@@ -137,6 +141,7 @@ export class ClientHandover {
       await Promise.all(proxies.map((proxy) => this.#passClients(proxy, next, scope.signal)));
       const servedMs = clock.monotonicMs();
       run.servedMs = servedMs;
+      void this.#recheckAfterLaterClaim(next, scope.signal);
       while (this.#mayClientsArrive(servedMs) && (await pause(clock, CHECK_MS, scope.signal)));
     }
 
@@ -159,8 +164,34 @@ export class ClientHandover {
     }
   }
 
-  /** Makes a proxy pass its clients to the new primary. If it can't, its port closes. */
+  /**
+   * Tests the path to the next primary again and again once that member's term is over. If it has
+   * handed over, it passes the clients on. If it is lost, the ports here must close.
+   */
+  async #recheckAfterLaterClaim(next: NextPrimary, signal: AbortSignal): Promise<void> {
+    const { clock, member, proxies } = this.#deps;
+    while (await pause(clock, RECHECK_MS, signal)) {
+      if ((member.status.primary?.epoch ?? 0) <= next.epoch) continue;
+      await Promise.all(proxies.map((proxy) => this.#findPath(proxy, next, signal)));
+    }
+  }
+
+  /** Makes a proxy pass its clients to the new primary, if there is a path. */
   async #passClients(proxy: Proxy, next: NextPrimary, signal: AbortSignal): Promise<void> {
+    const address = await this.#findPath(proxy, next, signal);
+    if (address === undefined) return;
+    proxy.passTo(address);
+    const message = `Passing the clients of ${formatAddress(proxy.config.listen)} to ${next.member}`;
+    this.#deps.logger.info({ to: next.member }, message);
+  }
+
+  /** Returns the tested address to which a proxy can pass clients. Without one, its port closes. */
+  async #findPath(
+    proxy: Proxy,
+    next: NextPrimary,
+    signal: AbortSignal,
+  ): Promise<Address | undefined> {
+    if (!proxy.isHandingOver) return undefined;
     const { clock, logger, proxies, isInPod } = this.#deps;
     const { config } = proxy;
     const clients = `the clients of ${formatAddress(config.listen)}`;
@@ -168,16 +199,15 @@ export class ClientHandover {
       const all = proxies.map((each) => each.config);
       const target = counterpartOf(config, all, next, isInPod);
       const what = `the connection to ${formatAddress(target)}`;
-      const address = await withDeadline({ clock, ms: CONNECT_MS_MAX, signal, what }, (inner) =>
+      return await withDeadline({ clock, ms: CONNECT_MS_MAX, signal, what }, (inner) =>
         testPath(target, config.listen, inner),
       );
-      proxy.passTo(address);
-      logger.info({ to: next.member }, `Passing ${clients} to ${next.member}`);
     } catch (error) {
-      if (signal.aborted) return;
+      if (signal.aborted) return undefined;
       const message = `Can't pass ${clients} to ${next.member}, so they are refused: ${messageOf(error)}. Let the members connect to each other's proxies`;
       logger.warn({ err: error, to: next.member }, message);
       await proxy.endHandover(!this.#isStopping);
+      return undefined;
     }
   }
 

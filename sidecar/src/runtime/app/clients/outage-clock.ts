@@ -14,12 +14,12 @@ import { pause } from "../../../base/concurrency/scope.ts";
 import { messageOf } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
 import type { LogReader } from "../../../log/log-types.ts";
-import type { OutageMarks } from "../../../log/outage-marks.ts";
+import type { OutageMarks } from "./outage-marks.ts";
 import type { Member } from "../../../member/member.ts";
 
 const REQUEST_MS_MAX = 2000;
 const SERVED_CHECK_MS = 200;
-const RETRY_MS = 5000;
+const CLEAR_AGAIN_MS = 30_000;
 
 type Takeover = NonNullable<Member["takeover"]>;
 
@@ -84,10 +84,12 @@ export class OutageClock {
       await this.#deps.bucket()?.marks.clear(who.epoch, inner);
       return true;
     };
-    while ((await pause(clock, SERVED_CHECK_MS, signal)) && isRunning()) {
-      if (member.servedMs === undefined) continue;
-      if (await this.#request(clear)) return;
-      await pause(clock, RETRY_MS, signal);
+    // The second time removes a mark whose request has reached the bucket late.
+    let dueMs = -Infinity;
+    for (let left = 2; left > 0 && (await pause(clock, SERVED_CHECK_MS, signal)) && isRunning();) {
+      if (member.servedMs === undefined || clock.monotonicMs() < dueMs) continue;
+      if (await this.#request(clear)) left--;
+      dueMs = clock.monotonicMs() + CLEAR_AGAIN_MS;
     }
   }
 
@@ -106,6 +108,8 @@ export class OutageClock {
 
     let last = await reader?.read(who.slot - 1, signal);
     if (last?.header.by !== undefined) last = await reader?.read(who.slot - 2, signal);
+    // An idle primary with a Kubernetes Lease rarely writes, so its last entry says little.
+    if (last?.header.settings?.election === "Lease") return undefined;
     const wallMs = last?.header.wallTimeMs ?? Infinity;
     return wallMs < this.#startedWallMs ? wallMs : undefined;
   }

@@ -1,3 +1,4 @@
+import { PRE_STOP_SWITCHOVER_SECONDS } from "../../../../../api/src/start-inputs.ts";
 import type { Clock } from "../../../base/clock.ts";
 import { withDeadline } from "../../../base/concurrency/deadline.ts";
 import { hasCode, messageOf } from "../../../base/errors.ts";
@@ -10,8 +11,6 @@ import type { ClientHandover } from "./client-handover.ts";
 import type { ServedMember } from "../../http/served-member.ts";
 import type { PodWatch } from "../../pod/pod-watch.ts";
 
-/** How long a deleted primary keeps serving while its standbys replace their pods. */
-const SWITCHOVER_MS_MAX = 25_000;
 const RETRY_MS = 200;
 /** Kubernetes reports a deletion to the sidecar and to the kubelet at the same time. */
 const DELETION_MS_MAX = 500;
@@ -71,9 +70,10 @@ async function switchOverFirst({ member, clock, logger }: PreStopDeps): Promise<
       }
     }
   };
-  await withDeadline({ clock, ms: SWITCHOVER_MS_MAX, what: "the switchover" }, switchOver).catch(
-    (error: unknown) => {
-      logger.debug({ err: error }, `Stopping without a complete switchover: ${messageOf(error)}`);
-    },
-  );
+  await withDeadline(
+    { clock, ms: 1000 * PRE_STOP_SWITCHOVER_SECONDS, what: "the switchover" },
+    switchOver,
+  ).catch((error: unknown) => {
+    logger.debug({ err: error }, `Stopping without a complete switchover: ${messageOf(error)}`);
+  });
 }

@@ -1,12 +1,10 @@
-import type { Bucket } from "../bucket/bucket.ts";
-import { standbyFolder } from "./format/entry.ts";
-
-/** The marks lie beside the standbys' answers, where version 0.4.0 ignores and deletes them. */
-const PREFIX = `${standbyFolder(0)}_outage.`;
+import type { Bucket } from "../../../bucket/bucket.ts";
+import { OUTAGE_PREFIX as PREFIX } from "../../../log/standby-answers.ts";
 
 /**
  * Tells the next primary since when no client has been served. A mark is an empty object whose name
- * has an epoch and a time of the wall clock.
+ * has an epoch and a time of the wall clock. It lies beside the standbys' answers, where version
+ * 0.4.0 ignores and deletes it.
  */
 export class OutageMarks {
   readonly #bucket: Bucket;

@@ -171,6 +171,22 @@ describe.each(["the old master", "the new primary"])("an open connection to %s",
   });
 });
 
+test("a paused reply is reset if its master ends replies by closing, and gives this one up", async () => {
+  const { proxy, port } = await startMember((socket) =>
+    socket.on("data", (bytes) =>
+      String(bytes) === "all" ? socket.end("whole") : socket.write("part"),
+    ),
+  );
+  const earlier = new Client(port);
+  await earlier.ask("all");
+  expect(await earlier.outcome()).toBe("whole, end");
+
+  const client = new Client(port);
+  await client.ask("slow");
+  await proxy.quiesce();
+  expect(await client.outcome()).toBe("part, reset");
+});
+
 test("a client that never pauses gets the end of the stream with its last reply", async () => {
   let requests = 0;
   const { proxy, port } = await startMember((socket) =>
@@ -220,24 +236,28 @@ describe("a new connection", () => {
     expect([old.running.barriers, next.running.barriers > 0]).toEqual([0, true]);
   });
 
-  test("whose client has given up never reaches a master", async () => {
-    const old = await startMember(echo);
-    await old.proxy.quiesce({ keepsPort: true });
-    const impatient = new Client(old.port);
-    impatient.socket.write("outdated ");
-    await sleep(400);
-    impatient.socket.end();
-    await once(impatient.socket, "finish");
-    const patient = new Client(old.port);
+  test.each(["end", "resetAndDestroy"] as const)(
+    "whose client has given up with %s never reaches a master",
+    async (how) => {
+      const old = await startMember(echo);
+      await old.proxy.quiesce({ keepsPort: true });
+      const impatient = new Client(old.port);
+      impatient.socket.write("outdated ");
+      await sleep(400);
+      impatient.socket[how]();
+      await sleep(20);
+      const patient = new Client(old.port);
 
-    let requests = "";
-    const next = await startMember((socket) => {
-      socket.on("data", (bytes) => socket.write((requests += String(bytes))));
-    });
-    old.proxy.passTo(next.address);
-    await patient.ask("current");
-    expect([await impatient.outcome(), requests]).toEqual([", reset", "current"]);
-  });
+      let requests = "";
+      const next = await startMember((socket) => {
+        socket.on("data", (bytes) => socket.write((requests += String(bytes))));
+      });
+      old.proxy.passTo(next.address);
+      await patient.ask("current");
+      await until("the client is disconnected", () => impatient.socket.destroyed);
+      expect(requests).toBe("current");
+    },
+  );
 
   test("is reset if the handover ends without a primary, and later ones are refused", async () => {
     const old = await startMember(echo);
