@@ -1,6 +1,6 @@
 // With `gate: HoldStart`, the kubelet would pull the pod's images only at a takeover. So the pod has
-// an idle container for each image that the master's start needs, a _keeper_. It makes the kubelet pull the image when the pod
-// starts, and keeps the kubelet's garbage collector from removing it.
+// an idle container, a _keeper_, for each image that the master's start needs. It makes the kubelet
+// pull the image when the pod starts, and keeps the kubelet's garbage collector from removing it.
 
 /** The names of the keepers begin like this. */
 export const KEEPER_PREFIX = "metamaster-image-";

@@ -8,6 +8,7 @@
  */
 import type { V1Container, V1PodSpec, V1VolumeProjection } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
+import { KEEPER_PREFIX } from "../../../../api/src/image-keepers.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { podTemplate } from "../stateful-set.ts";
 import { allContainers } from "../user-pod.ts";
@@ -86,7 +87,7 @@ function keysInReach(gate: string, kind: Kind, containers: object): string[] {
   const cluster = testCluster({ gate, masterContainer: "master", template });
   const { spec: pod } = podTemplate(cluster, { image: "metamaster", restartedAt: undefined });
   const added = allContainers(pod!).filter(({ name }) => !["master", "other"].includes(name));
-  expect(added).toHaveLength(2);
+  expect(added.filter(({ name }) => !name.startsWith(KEEPER_PREFIX))).toHaveLength(2);
   return [...new Set(added.flatMap((each) => keysIn(each, pod!)))];
 }
 

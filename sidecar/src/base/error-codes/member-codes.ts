@@ -53,6 +53,20 @@ export const memberErrorCodes = {
       "The member keeps failing in the same way, and has to compare its disk with the log each time.",
     remedy: "Find the first failure in the member's log output, and fix its cause.",
   },
+  ImageNotPulled: {
+    kind: "transient",
+    meaning:
+      "With `gate: HoldStart`, the standby's node doesn't have all images of the pod yet, so its master couldn't start at once.",
+    remedy:
+      "If this lasts, see why with `kubectl describe pod`. Check the image's name, the registry and the pull Secrets.",
+  },
+  InputsOutdated: {
+    kind: "transient",
+    meaning:
+      "A Secret or ConfigMap has changed since the standby's containers read it, so its pod must be replaced first.",
+    remedy:
+      "The standbys replace their pods one at a time. If this lasts, check why the new pod of another standby doesn't start.",
+  },
   LeadershipLost: {
     kind: "fenced",
     meaning: "This member is no longer the primary, so it can't confirm the request.",
@@ -117,20 +131,6 @@ export const memberErrorCodes = {
     meaning: "The standby's master is still loading its state.",
     remedy:
       "Wait. Loading counts as finished at the master's first `GET /v1/role` without `?loading=true`.",
-  },
-  ImageNotPulled: {
-    kind: "transient",
-    meaning:
-      "With `gate: HoldStart`, the standby's node doesn't have all images of the pod yet, so its master couldn't start at once.",
-    remedy:
-      "If this lasts, see why with `kubectl describe pod`. Check the image's name, the registry and the pull Secrets.",
-  },
-  InputsOutdated: {
-    kind: "transient",
-    meaning:
-      "A Secret or ConfigMap has changed since the standby's containers read it, so its pod must be replaced first.",
-    remedy:
-      "The standbys replace their pods one at a time. If this lasts, check why the new pod of another standby doesn't start.",
   },
   MasterNotHeld: {
     kind: "transient",

@@ -24,10 +24,10 @@ test.each([
     { to: {}, self: {} } as DialTarget,
     { ...deps, isReady: () => true, onForgotten: () => {} } as unknown as PrimaryDialerDeps,
   );
-  await world.pass(14_000);
+  await world.pass(9000);
   expect(dialer.problem).toBeUndefined();
-  await world.pass(7000);
-  expect(dialer.problem?.reason).toBe("PrimaryUnreachable");
+  await world.pass(2000);
+  expect(dialer.problem).toMatchObject({ reason: "PrimaryUnreachable", seconds: 11 });
   await world.pass(600_000);
   expect(attempts).toBeGreaterThanOrEqual(600_000 / (5000 + Math.min(waitMs, 20_000)));
   dialer.end();

@@ -103,6 +103,10 @@ function labelsFor(role: Role, view: PodView | undefined, isHandingOver: boolean
   return { ...labels, [SERVING_LABEL]: isServing ? "true" : null };
 }
 
+function hasLeftService(view: PodView | undefined): boolean {
+  return labelsMatch({ [SERVING_LABEL]: null }, view?.labels);
+}
+
 /**
  * Returns whether `found` has each of `labels` with the same value, and lacks those that are null.
  * Ignores other labels. Returns false if `found` is undefined.
@@ -147,7 +151,7 @@ async function reconcileLabels(
       ...labelsFor(role, view, isHandingOver),
       [CLUSTER_LABEL]: deps.cluster,
     };
-    if (isHandingOver && view !== undefined && !(SERVING_LABEL in view.labels)) {
+    if (isHandingOver && hasLeftService(view)) {
       servedUntilMs = Math.min(servedUntilMs, clock.monotonicMs());
     }
     const isApplied = labelsMatch(wanted, applied);

@@ -13,7 +13,7 @@ test.each([
   ["has an address for clients", "m2:1", [proxy("192.0.2.7", 9)], false, "192.0.2.7:9"],
   ["is on this machine", "127.0.0.1:1", [proxy("127.0.0.1", 9, 7777)], false, "127.0.0.1:9"],
   ["has a new first port", "m2:1", [proxy("*", 8, 1111), proxy("*", 9)], true, "m2:9"],
-  ["listens on its own loopback", "192.0.2.2:1", [proxy("127.0.0.1", 9)], false, /only on 127/],
+  ["listens on its own loopback", "m2:1", [proxy("127.0.0.1", 9)], false, /only on 127/],
   ["has another port, in a pod", "m2:1", [proxy("*", 9, 7777)], true, /no proxy for the port 6666/],
   ["has no proxy", "m2:1", [], false, /no proxy for the port 6666/],
 ])("where clients go if the new primary %s", (_, peerAddress, proxies, isInPod, outcome) => {
