@@ -12,6 +12,7 @@ import { RunningProxy } from "./running-proxy.ts";
 
 const PROXY_PORT = 7000;
 const MASTER_PORT = 7001;
+const OLD_PORT = 7002;
 const OWN = "192.0.2.1";
 const MACHINES = 8;
 
@@ -66,6 +67,19 @@ async function lostClients(): Promise<object> {
   return { brief: await ask(brief, "again"), isLostNoticed: served.get("lost")?.destroyed };
 }
 
+/** Returns from where the master sees a remote and a local client that were passed to its proxy. */
+async function passedClients(): Promise<object> {
+  const master = { host: "127.0.0.1", port: MASTER_PORT };
+  const old = await RunningProxy.start({ listen: { host: "*", port: OLD_PORT }, master });
+  await old.proxy.quiesce({ keepsPort: true });
+  old.proxy.passTo({ ips: ["127.0.0.1"], port: PROXY_PORT }, () => undefined);
+  const remote = connect({ host: OWN, port: OLD_PORT, localAddress: addressOf(0) });
+  const local = connect({ host: "127.0.0.1", port: OLD_PORT });
+  for (const socket of [remote, local]) socket.on("error", () => undefined);
+  await Promise.all([ask(remote, "remote"), ask(local, "local")]);
+  return { remote: served.get("remote")?.remoteAddress, local: served.get("local")?.remoteAddress };
+}
+
 if (Object.keys(networkInterfaces()).length > 0) throw new Error("This network is not new.");
 const addresses = [OWN, ...Array.from({ length: MACHINES }, (_, machine) => addressOf(machine))];
 const commands = ["link set lo up", ...addresses.map((each) => `address add ${each}/32 dev lo`)];
@@ -80,7 +94,8 @@ const proxy = await RunningProxy.start({
   listen: { host: "*", port: PROXY_PORT },
   master: { host: "127.0.0.1", port: MASTER_PORT },
 });
-const outcome = await (process.argv[2] === "lost" ? lostClients() : shortConnections());
+const cases = { short: shortConnections, lost: lostClients, passed: passedClients };
+const outcome = await cases[process.argv[2] as keyof typeof cases]();
 await proxy.stop();
 // oxlint-disable-next-line no-restricted-properties -- this is the entry point
 process.stdout.write(JSON.stringify(outcome), () => process.exit());

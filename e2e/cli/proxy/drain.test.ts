@@ -17,7 +17,14 @@ const sockets: Socket[] = [];
 const masters: Server[] = [];
 const proxies: RunningProxy[] = [];
 
+const failures: string[] = [];
+
+function recordFailure(reason: string): void {
+  failures.push(reason);
+}
+
 afterEach(async () => {
+  failures.length = 0;
   for (const socket of sockets.splice(0)) socket.destroy();
   for (const proxy of proxies.splice(0)) await proxy.stop();
   for (const master of masters.splice(0)) master.close();
@@ -61,7 +68,12 @@ async function startMember(serve: Serve, ignoresEnd = false) {
   const config = { listen: address, master: { host: HOST, port: await listening(master, HOST) } };
   const running = await RunningProxy.start(config);
   proxies.push(running);
-  return { running, proxy: running.proxy, address, port: address.port };
+  return {
+    running,
+    proxy: running.proxy,
+    target: { ips: [HOST], port: address.port },
+    port: address.port,
+  };
 }
 
 const echo: Serve = (socket) => socket.on("data", (bytes) => socket.write(bytes));
@@ -158,7 +170,7 @@ describe.each(["the old master", "the new primary"])("an open connection to %s",
     const old = await startMember(serve, ignoresEnd);
     if (where === "the new primary") {
       await old.proxy.quiesce({ keepsPort: true });
-      old.proxy.passTo((await startMember(serve, ignoresEnd)).address);
+      old.proxy.passTo((await startMember(serve, ignoresEnd)).target, recordFailure);
     }
     const client = new Client(old.port);
     await sleep(OLD_MS);
@@ -230,7 +242,7 @@ describe("a new connection", () => {
     expect([client.text, client.ending]).toEqual(["", undefined]);
 
     const next = await startMember(serve, true);
-    old.proxy.passTo(next.address);
+    old.proxy.passTo(next.target, recordFailure);
     await until("the client has a reply", () => client.text !== "", { intervalMs: 5 });
     expect(client.text).toBe(reply);
     expect([old.running.barriers, next.running.barriers > 0]).toEqual([0, true]);
@@ -252,12 +264,26 @@ describe("a new connection", () => {
       const next = await startMember((socket) => {
         socket.on("data", (bytes) => socket.write((requests += String(bytes))));
       });
-      old.proxy.passTo(next.address);
+      old.proxy.passTo(next.target, recordFailure);
       await patient.ask("current");
       await until("the client is disconnected", () => impatient.socket.destroyed);
       expect(requests).toBe("current");
     },
   );
+
+  test("gets the next address of the new primary if one fails, and is reset if all do", async () => {
+    const old = await startMember(echo);
+    await old.proxy.quiesce({ keepsPort: true });
+    const next = await startMember(echo);
+    old.proxy.passTo({ ips: ["127.0.0.2", HOST], port: next.port }, recordFailure);
+    await new Client(old.port).ask("a");
+    expect(failures).toEqual([]);
+
+    await next.running.stop();
+    expect(await new Client(old.port).outcome()).toBe(", reset");
+    await until("the failure is reported", () => failures.length > 0);
+    expect(failures).toEqual(["Connection refused"]);
+  });
 
   test("is reset if the handover ends without a primary, and later ones are refused", async () => {
     const old = await startMember(echo);

@@ -130,7 +130,7 @@ static struct origin origin_of(int file, union address peer) {
   return (struct origin){is_local ? peer : dialed, is_local};
 }
 
-/* Sets `address` from the text of an IP address and a port. Returns false if the text is invalid. */
+/* Sets `address` from the text of an IP address and a port. Returns whether the text is valid. */
 static int parse_address(union address *address, const char *ip, int port) {
   address->ipv4 = (struct sockaddr_in){.sin_family = AF_INET, .sin_port = htons(port)};
   if (inet_pton(AF_INET, ip, &address->ipv4.sin_addr) == 1) return 1;

@@ -26,7 +26,6 @@ const STOPPING_CLAIM_MS = 3000;
 /** A member whose master serves after a handover. */
 export interface NextPrimary {
   readonly member: string;
-  readonly epoch: number;
   /** Where it listens for other members, as `host:port`. */
   readonly peerAddress: string;
   readonly proxies: ProxyAddresses;
@@ -84,7 +83,7 @@ export async function findNextPrimary(
       const peer = settings?.peer;
       const answer = peer === undefined ? "Declined" : await ask(context, peer, epoch, signal);
       if (typeof answer !== "string") {
-        return { member: writer.member, epoch, peerAddress: peer?.address ?? "", proxies: answer };
+        return { member: writer.member, peerAddress: peer?.address ?? "", proxies: answer };
       }
 
       if (answer === "Starting") sequel.reachedMs = clock.monotonicMs();

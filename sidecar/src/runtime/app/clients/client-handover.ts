@@ -17,10 +17,10 @@ import type { Logger } from "../../../base/logger.ts";
 import type { MasterStop } from "../../../member/member-deps.ts";
 import type { Member } from "../../../member/member.ts";
 import type { NextPrimary } from "../../../member/switchover/next-primary.ts";
-import { formatAddress, type Address } from "../../config/address.ts";
+import { formatAddress } from "../../config/address.ts";
 import type { ReplyProxy } from "../../durability/reply-proxy.ts";
 import type { ServedMember } from "../../http/served-member.ts";
-import { counterpartOf, testPath } from "./pass-target.ts";
+import { counterpartOf, resolveTarget } from "./pass-target.ts";
 
 // These times count from when the new primary serves.
 /** A load balancer has found the new primary by then, and may drop the old one. */
@@ -35,9 +35,8 @@ const NO_ARRIVALS_MS = 2000;
 
 /** How long a member that stops waits for another master to start. */
 const STOPPING_WAIT_MS = 20_000;
-const CONNECT_MS_MAX = 3000;
+const LOOKUP_MS_MAX = 3000;
 const CHECK_MS = 100;
-const RECHECK_MS = 2000;
 
 type Proxy = Pick<
   ReplyProxy,
@@ -47,10 +46,7 @@ type Proxy = Pick<
 export interface ClientHandoverDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly member: Pick<
-    Member,
-    "roles" | "status" | "hasStandby" | "findNextPrimary" | "forceStopSignal"
-  >;
+  readonly member: Pick<Member, "roles" | "hasStandby" | "findNextPrimary" | "forceStopSignal">;
   readonly proxies: readonly Proxy[];
   readonly isInPod: boolean;
 }
@@ -141,7 +137,6 @@ export class ClientHandover {
       await Promise.all(proxies.map((proxy) => this.#passClients(proxy, next, scope.signal)));
       const servedMs = clock.monotonicMs();
       run.servedMs = servedMs;
-      void this.#recheckAfterLaterClaim(next, scope.signal);
       while (this.#mayClientsArrive(servedMs) && (await pause(clock, CHECK_MS, scope.signal)));
     }
 
@@ -165,49 +160,28 @@ export class ClientHandover {
   }
 
   /**
-   * Tests the path to the next primary again and again once that member's term is over. If it has
-   * handed over, it passes the clients on. If it is lost, the ports here must close.
+   * Makes a proxy pass its clients to the new primary. If that fails, now or later, the port
+   * closes, so that clients look elsewhere. The new primary may be lost, or behind a firewall.
    */
-  async #recheckAfterLaterClaim(next: NextPrimary, signal: AbortSignal): Promise<void> {
-    const { clock, member, proxies } = this.#deps;
-    while (await pause(clock, RECHECK_MS, signal)) {
-      if ((member.status.primary?.epoch ?? 0) <= next.epoch) continue;
-      await Promise.all(proxies.map((proxy) => this.#findPath(proxy, next, signal)));
-    }
-  }
-
-  /** Makes a proxy pass its clients to the new primary, if there is a path. */
   async #passClients(proxy: Proxy, next: NextPrimary, signal: AbortSignal): Promise<void> {
-    const address = await this.#findPath(proxy, next, signal);
-    if (address === undefined) return;
-    proxy.passTo(address);
-    const message = `Passing the clients of ${formatAddress(proxy.config.listen)} to ${next.member}`;
-    this.#deps.logger.info({ to: next.member }, message);
-  }
-
-  /** Returns the tested address to which a proxy can pass clients. Without one, its port closes. */
-  async #findPath(
-    proxy: Proxy,
-    next: NextPrimary,
-    signal: AbortSignal,
-  ): Promise<Address | undefined> {
-    if (!proxy.isHandingOver) return undefined;
     const { clock, logger, proxies, isInPod } = this.#deps;
     const { config } = proxy;
     const clients = `the clients of ${formatAddress(config.listen)}`;
+    const giveUp = (reason: string): void => {
+      if (signal.aborted || !proxy.isHandingOver) return;
+      const message = `Can't pass ${clients} to ${next.member}, so they are refused: ${reason}. Check that the members can connect to each other's proxies`;
+      logger.warn({ to: next.member }, message);
+      void proxy.endHandover(!this.#isStopping);
+    };
+
     try {
       const all = proxies.map((each) => each.config);
-      const target = counterpartOf(config, all, next, isInPod);
-      const what = `the connection to ${formatAddress(target)}`;
-      return await withDeadline({ clock, ms: CONNECT_MS_MAX, signal, what }, (inner) =>
-        testPath(target, config.listen, inner),
-      );
+      const address = counterpartOf(config, all, next, isInPod);
+      const limit = { clock, ms: LOOKUP_MS_MAX, signal, what: `the lookup of ${address.host}` };
+      proxy.passTo(await withDeadline(limit, () => resolveTarget(address, config.listen)), giveUp);
+      logger.info({ to: next.member }, `Passing ${clients} to ${next.member}`);
     } catch (error) {
-      if (signal.aborted) return undefined;
-      const message = `Can't pass ${clients} to ${next.member}, so they are refused: ${messageOf(error)}. Let the members connect to each other's proxies`;
-      logger.warn({ err: error, to: next.member }, message);
-      await proxy.endHandover(!this.#isStopping);
-      return undefined;
+      giveUp(messageOf(error));
     }
   }
 

@@ -1,8 +1,6 @@
-import { once } from "node:events";
-import { createServer, type AddressInfo } from "node:net";
 import { expect, test } from "@jest/globals";
 import { formatAddress } from "../../config/address.ts";
-import { counterpartOf, testPath } from "./pass-target.ts";
+import { counterpartOf, resolveTarget } from "./pass-target.ts";
 
 const own = { listen: { host: "*", port: 8402 }, master: { host: "127.0.0.1", port: 6666 } };
 const proxy = (host: string, port: number, masterPort = 6666) => ({ host, port, masterPort });
@@ -18,25 +16,18 @@ test.each([
   ["has no proxy", "m2:1", [], false, /no proxy for the port 6666/],
 ])("where clients go if the new primary %s", (_, peerAddress, proxies, isInPod, outcome) => {
   const find = (): string =>
-    formatAddress(
-      counterpartOf(own, [own], { member: "m2", epoch: 2, peerAddress, proxies }, isInPod),
-    );
+    formatAddress(counterpartOf(own, [own], { member: "m2", peerAddress, proxies }, isInPod));
   if (typeof outcome === "string") expect(find()).toBe(outcome);
   else expect(find).toThrow(outcome);
 });
 
-test("an address that leads to this member's own proxy is refused, and another port isn't", async () => {
-  const server = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const target = { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
-  const { signal } = new AbortController();
-  try {
-    for (const host of ["*", "127.0.0.1"]) {
-      await expect(testPath(target, { ...target, host }, signal)).rejects.toThrow(/own proxy/);
-    }
-    expect(await testPath(target, { ...target, host: "127.0.0.2" }, signal)).toEqual(target);
-    expect(await testPath(target, { host: "*", port: 1 }, signal)).toEqual(target);
-  } finally {
-    server.close();
-  }
+test.each([
+  ["*", 9, true],
+  ["127.0.0.1", 9, true],
+  ["127.0.0.2", 9, false],
+  ["*", 8, false],
+])("for a proxy at %s:%i, passing to 127.0.0.1:9 is a loop: %s", async (host, port, isLoop) => {
+  const found = resolveTarget({ host: "127.0.0.1", port: 9 }, { host, port });
+  if (isLoop) await expect(found).rejects.toThrow(/own proxy/);
+  else expect(await found).toEqual({ ips: ["127.0.0.1"], port: 9 });
 });

@@ -1,5 +1,3 @@
-import { once } from "node:events";
-import { connect } from "node:net";
 import { networkInterfaces } from "node:os";
 import { addressesOf } from "../../../base/system/last-addresses.ts";
 import type { NextPrimary } from "../../../member/switchover/next-primary.ts";
@@ -10,6 +8,7 @@ import {
   parseAddress,
   type Address,
 } from "../../config/address.ts";
+import type { PassTarget } from "../../durability/native-replies.ts";
 import type { ReplyProxyConfig } from "../../durability/reply-proxy.ts";
 
 const ANY_HOSTS: ReadonlySet<string> = new Set([EVERYWHERE, "0.0.0.0", "::"]);
@@ -41,26 +40,16 @@ export function counterpartOf(
 }
 
 /**
- * Connects once to another member's proxy, and returns the IP address that has answered. Rejects if
- * none does, or if the address leads to this member's own proxy, which listens at `listen`.
+ * Looks up the IP addresses of another member's proxy. Rejects if there are none, or if one leads
+ * to this member's own proxy, which listens at `listen`.
  */
-export async function testPath(
-  target: Address,
-  listen: Address,
-  signal: AbortSignal,
-): Promise<Address> {
-  const ownHosts = ANY_HOSTS.has(listen.host) ? undefined : await addressesOf(listen.host);
-  const socket = connect(target);
-  try {
-    await once(socket, "connect", { signal });
-    const host = socket.remoteAddress ?? "";
-    if (target.port === listen.port && (ownHosts?.includes(host) ?? isOwnAddress(host))) {
-      throw new Error(`${formatAddress(target)} is the address of this member's own proxy`);
-    }
-    return { host, port: target.port };
-  } finally {
-    socket.destroy();
+export async function resolveTarget(target: Address, listen: Address): Promise<PassTarget> {
+  const ips = await addressesOf(target.host);
+  const own = ANY_HOSTS.has(listen.host) ? undefined : await addressesOf(listen.host);
+  if (target.port === listen.port && ips.some((ip) => own?.includes(ip) ?? isOwnAddress(ip))) {
+    throw new Error(`${formatAddress(target)} is the address of this member's own proxy`);
   }
+  return { ips, port: target.port };
 }
 
 function isOwnAddress(host: string): boolean {
