@@ -62,7 +62,8 @@ const http: Service = {
     const lost = [];
     for (const key of keys) {
       const answer = await fetch(`http://127.0.0.1:${port}/kv/${key}`);
-      if ((await answer.text()) !== "1") lost.push(key);
+      const { value } = (await answer.json()) as { value?: string };
+      if (value !== "1") lost.push(key);
     }
     return lost;
   },
