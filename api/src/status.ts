@@ -26,6 +26,7 @@ const failover = z.object({
   openMs: z.number().optional(),
   serviceMs: z.number().optional(),
   firstWriteMs: z.number().optional(),
+  firstReplyMs: z.number().optional(),
 });
 
 /** The newest restore in place. */

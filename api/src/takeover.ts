@@ -12,6 +12,7 @@ export const TAKEOVER_PHASES = [
   ["open", "start the master"],
   ["service", "join the Service"],
   ["firstWrite", "first write"],
+  ["firstReply", "protect the first reply"],
 ] as const;
 
 /** Returns the milliseconds of each phase that a member's record has measured, in their order. */

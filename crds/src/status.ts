@@ -87,7 +87,7 @@ const lastFailover = z
     time: time("time is when the new primary's master was healthy."),
     milliseconds: z.record(z.string(), z.number()).meta({
       description:
-        "milliseconds is the duration of each phase: earlier (waits and failed attempts since clients were last served), stop, detect, lease, drain, claim, open, service, firstWrite.",
+        "milliseconds is the duration of each phase: earlier (waits and failed attempts since clients were last served), stop, detect, lease, drain, claim, open, service, firstWrite, firstReply.",
       maxProperties: 16,
     }),
   })

@@ -226,8 +226,8 @@ async function checkReportedOutage(
 ): Promise<void> {
   const { time, milliseconds } = await eventually("the status has the whole takeover", async () => {
     const { epoch, lastFailover } = (await meta.get())["status"] as Status;
-    const isWhole =
-      lastFailover?.epoch === epoch && "service" in (lastFailover?.milliseconds ?? {});
+    const phases = lastFailover?.milliseconds ?? {};
+    const isWhole = lastFailover?.epoch === epoch && "service" in phases && "firstReply" in phases;
     return isWhole ? lastFailover : undefined;
   });
   const healthyMs = Date.parse(time);

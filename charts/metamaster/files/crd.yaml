@@ -1664,7 +1664,7 @@ spec:
                       type: object
                       additionalProperties:
                         type: number
-                      description: "milliseconds is the duration of each phase: earlier (waits and failed attempts since clients were last served), stop, detect, lease, drain, claim, open, service, firstWrite."
+                      description: "milliseconds is the duration of each phase: earlier (waits and failed attempts since clients were last served), stop, detect, lease, drain, claim, open, service, firstWrite, firstReply."
                       maxProperties: 16
                   required:
                     - to

@@ -98,6 +98,18 @@ test("a primary that stops passes a waiting client on after another member has f
   expect(await stopped).toMatchObject({ code: 0 });
 });
 
+test("a primary that stops lets clients wait for a standby that has left, and then gives up", async () => {
+  const alpha = await cluster.start("alpha", "Primary", OPTIONS);
+  const beta = await cluster.start("beta", "Standby", OPTIONS);
+  await untilSuccessor(alpha);
+  await beta.stop();
+  await alpha.untilStatusShows(/^successor +none/m);
+
+  expect(await alpha.stop()).toMatchObject({ code: 0 });
+  expect(alpha.output).toContain("Waiting until clients");
+  expect(await tryPut(alpha.proxyUrl, "after", "1")).toBe(0);
+});
+
 test("a primary without a standby refuses clients at once, and its next start reports the outage", async () => {
   const alpha = await cluster.start("alpha", "Primary", OPTIONS);
   await put(alpha.proxyUrl, "before", "1");

@@ -228,6 +228,7 @@ function failoverOf(raw: Fields): FailoverRecord | undefined {
     openMs: numberOf(raw["openMs"]),
     serviceMs: numberOf(raw["serviceMs"]),
     firstWriteMs: numberOf(raw["firstWriteMs"]),
+    firstReplyMs: numberOf(raw["firstReplyMs"]),
   };
 }
 

@@ -161,7 +161,7 @@ describe("becoming primary", () => {
       to: "b",
       epoch: 2,
     });
-    expect(record?.firstWriteMs).toBeGreaterThan(0);
+    expect(record?.firstReplyMs).toBeGreaterThan(0);
     const parts = [
       record?.detectMs,
       record?.leaseMs,

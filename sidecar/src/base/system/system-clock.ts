@@ -9,7 +9,8 @@ const runningClock: RunningClock = {
   // oxlint-disable-next-line no-restricted-properties -- this is the clock that is passed in
   wallMs: () => Date.now(),
   after: (ms, action) => {
-    const timeout = setTimeout(action, ms);
+    // Node warns of a negative delay, which a deadline that has just passed has.
+    const timeout = setTimeout(action, Math.max(0, ms));
     return { cancel: () => clearTimeout(timeout) };
   },
 };

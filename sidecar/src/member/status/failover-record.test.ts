@@ -29,3 +29,26 @@ test.each([
   expect(phases).toEqual({ ...early, open, service, firstWrite });
   expect(downtimeMs(phases)).toBe(7 + open + (service ?? 0));
 });
+
+// The master is healthy after 1 s, and in the Service after 2 s. The barrier returns after 5 s.
+test.each([
+  { waitedMs: 0, firstWrite: 3000, firstReply: 0 },
+  { waitedMs: 2500, firstWrite: 500, firstReply: 2500 },
+  { waitedMs: 3500, firstWrite: 0, firstReply: 3000 },
+])("a first reply that has waited $waitedMs ms counts as downtime", ({ waitedMs, ...expected }) => {
+  const clock = new ManualClock();
+  const timer = new FailoverTimer(clock, { reason: "Released", detectMs: 0, leaseMs: 0 });
+  expect(timer.recordFirstReply(0)).toBe(false);
+  clock.advance(1000);
+  timer.recordOpened();
+  clock.advance(1000);
+  timer.recordInService();
+  clock.advance(3000);
+  timer.recordFirstWrite();
+  expect(timer.recordFirstReply(waitedMs)).toBe(true);
+  expect(timer.recordFirstReply(9000)).toBe(false);
+
+  const phases = phasesOf(timer.toRecord({ from: "a", to: "b", epoch: 2, slot: 9 }));
+  expect(phases).toMatchObject(expected);
+  expect(downtimeMs(phases)).toBe(2000 + expected.firstReply);
+});

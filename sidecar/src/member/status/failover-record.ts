@@ -31,8 +31,10 @@ export interface FailoverRecord {
   readonly openMs: number | undefined;
   /** On Kubernetes, from then until the pod has the label by which the Service selects it. */
   readonly serviceMs?: number | undefined;
-  /** From then to the first durable write or barrier. */
+  /** From then until the first barrier was called, or a write was durable if that came first. */
   readonly firstWriteMs: number | undefined;
+  /** How long that barrier kept a client waiting. */
+  readonly firstReplyMs?: number | undefined;
 }
 
 const kinds: Readonly<Record<Candidacy["reason"], FailoverRecord["kind"]>> = {
@@ -60,6 +62,7 @@ export class FailoverTimer {
   /** When these two phases ended (monotonic). A master may write before any client reaches it. */
   #inServiceAtMs: number | undefined;
   #firstWriteAtMs: number | undefined;
+  #firstBarrier: { readonly calledMs: number; readonly answeredMs: number } | undefined;
 
   constructor(clock: Clock, candidacy: Candidacy) {
     this.#clock = clock;
@@ -121,9 +124,24 @@ export class FailoverTimer {
     return true;
   }
 
+  /**
+   * Records the first barrier after `recordOpened`, which has just succeeded, and returns true. For
+   * any other barrier it does nothing and returns false.
+   */
+  recordFirstReply(waitedMs: number): boolean {
+    if (this.#openMs === undefined || this.#firstBarrier !== undefined) return false;
+    const answeredMs = this.#clock.monotonicMs();
+    const calledMs = answeredMs - waitedMs;
+    this.#firstBarrier = { calledMs, answeredMs };
+    this.#firstWriteAtMs = Math.min(this.#firstWriteAtMs ?? Infinity, calledMs);
+    return true;
+  }
+
   /** Builds a failover record from the times measured so far, dated now. */
   toRecord(who: Pick<FailoverRecord, "from" | "to" | "epoch" | "slot">): FailoverRecord {
     const serviceMs = msBetween(this.#lastMs, this.#inServiceAtMs);
+    const servingMs = this.#lastMs + (serviceMs ?? 0);
+    const { calledMs = 0, answeredMs } = this.#firstBarrier ?? {};
     return {
       kind: kinds[this.#candidacy.reason],
       cause: this.#candidacy.reason,
@@ -137,7 +155,8 @@ export class FailoverTimer {
       claimMs: this.#claimMs,
       openMs: this.#openMs,
       serviceMs,
-      firstWriteMs: msBetween(this.#lastMs + (serviceMs ?? 0), this.#firstWriteAtMs),
+      firstWriteMs: msBetween(servingMs, this.#firstWriteAtMs),
+      firstReplyMs: msBetween(Math.max(servingMs, calledMs), answeredMs),
     };
   }
 

@@ -60,6 +60,8 @@ export interface StandbyPoolDeps {
 
 /** The standbys that are connected to this primary. It admits them and pings them. */
 export class StandbyPool {
+  /** Whether any standby has been admitted in this term, even one that can't take over. */
+  hasAdmitted = false;
   readonly #config: StandbyPoolConfig;
   readonly #deps: StandbyPoolDeps;
   readonly #standbys = new Set<ConnectedStandby>();
@@ -283,6 +285,7 @@ export class StandbyPool {
     if (signal.aborted) return standby.close("the term has ended");
     if (refusal === undefined) {
       connection.trust();
+      this.hasAdmitted = true;
       this.#standbys.add(standby);
       if (this.#deps.mayRenew()) standby.ping(this.#ping);
       return;

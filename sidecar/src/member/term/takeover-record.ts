@@ -45,9 +45,14 @@ export class Takeover {
     this.#publish(this.#record);
   }
 
-  /** Records a durable write or a barrier, of which the first ends the last phase. */
+  /** Records a durable write. The first one ends the wait for a client. */
   recordWrite(): void {
     if (this.timer.recordFirstWrite()) this.#update();
+  }
+
+  /** Records a barrier that has succeeded. The first one ends the last phase. */
+  recordReply(waitedMs: number): void {
+    if (this.timer.recordFirstReply(waitedMs)) this.#update();
   }
 
   /** Records that the Service selects this member, which ends the takeover for its clients. */

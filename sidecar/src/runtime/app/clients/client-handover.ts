@@ -46,7 +46,7 @@ type Proxy = Pick<
 export interface ClientHandoverDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly member: Pick<Member, "roles" | "hasStandby" | "findNextPrimary" | "forceStopSignal">;
+  readonly member: Pick<Member, "roles" | "hadStandby" | "findNextPrimary" | "forceStopSignal">;
   readonly proxies: readonly Proxy[];
   readonly isInPod: boolean;
 }
@@ -86,8 +86,8 @@ export class ClientHandover {
 
   /**
    * Closes the clients' connections, and resolves when the master may be stopped. If the stop is
-   * planned and a standby could take over, new clients wait for the next primary. Later calls in
-   * the same term only wait for the first one.
+   * planned and a standby may take over, new clients wait for the next primary. Later calls in the
+   * same term only wait for the first one.
    */
   async begin({ isFailure, isHung }: MasterStop): Promise<void> {
     this.#drain ??= this.#quiesce(!isFailure && !isHung, isHung);
@@ -112,7 +112,7 @@ export class ClientHandover {
   async #quiesce(isPlanned: boolean, isHung: boolean): Promise<void> {
     const { member, proxies, isInPod } = this.#deps;
     const hasClients = member.roles.state.role === "Primary" && (proxies.length > 0 || isInPod);
-    const keepsPort = isPlanned && hasClients && member.hasStandby;
+    const keepsPort = isPlanned && hasClients && member.hadStandby;
     const drained = Promise.all(proxies.map((proxy) => proxy.quiesce({ keepsPort, isHung })));
     if (keepsPort) {
       this.#run?.scope.abort(new Error("another handover has begun"));
