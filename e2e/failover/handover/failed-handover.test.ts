@@ -22,7 +22,7 @@ async function standbyWith(name: string, script: string): Promise<MemberProcess>
 }
 
 async function untilSuccessor(primary: MemberProcess): Promise<void> {
-  await primary.untilStatusShows(/^successor +(?!none)/m);
+  await primary.untilStatusShows(/^successor +(?!none)\S/m);
 }
 
 /** Checks that the member reports about the outage that a client has seen. */
