@@ -9,6 +9,7 @@ import { TestCluster } from "../cli/test-cluster.ts";
 import { open, bucketDeps, useTestCredentials } from "../servers/stores.ts";
 import { variants } from "../tools/all-tests.ts";
 import { freePort } from "../tools/free-port.ts";
+import { until } from "../tools/wait.ts";
 import { FlawedStore, type Flaw } from "./flawed-store.ts";
 
 // The members may be slow on a busy machine.
@@ -171,6 +172,9 @@ describe("a store that becomes unsafe", () => {
         await alpha.untilProblem("Master", "MasterPaused", /paused since/);
         await beta.untilProblem("Follow", "BucketUnsafe", /versioning/);
       }
+      await until("both members have tested the store", () =>
+        [...FENCE_KEYS].every((key) => store.overwritten.has(key)),
+      );
       expect(store.keys("p/log/")).toEqual(entries);
 
       store.flaw = "none";
@@ -178,8 +182,9 @@ describe("a store that becomes unsafe", () => {
       const primary = await cluster.leadingPrimary();
       expect(primary.name).toBe("alpha");
       expect(await listKeys(await primary.masterUrl())).toContain("before");
-      await put(await primary.masterUrl(), "after", "1");
+      // A primary with tails has led all along, and refuses barriers until it has seen the repair.
       await alpha.untilNoError();
+      await put(await primary.masterUrl(), "after", "1");
       await beta.untilNoError();
       expect(store.overwritten).toEqual(FENCE_KEYS);
     },
